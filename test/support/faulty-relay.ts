@@ -1,6 +1,7 @@
 // A TCP relay that stalls its first connections forever, as an outage does, or delays every byte.
 import { once } from "node:events";
 import { connect, createServer, type Socket } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
 import { onTestFinished } from "vitest";
 import { freePorts } from "./free-ports.js";
 
@@ -15,6 +16,8 @@ export interface FaultyRelay {
   readonly connections: readonly Socket[];
   /** Stops relaying on the connections that exist, and leaves them open. */
   stall(): void;
+  /** Delays everything until this much time has passed, as a busy peer does. */
+  pause(ms: number): void;
 }
 
 /** It closes when the test finishes. */
@@ -24,6 +27,7 @@ export async function startRelay(
 ): Promise<FaultyRelay> {
   const connections: Socket[] = [];
   let stalledCount = stalledConnections;
+  let resumed = Promise.resolve();
   const server = createServer((client) => {
     const index = connections.push(client) - 1;
     const target = connect(targetPort, "127.0.0.1");
@@ -32,7 +36,7 @@ export async function startRelay(
       [target, client],
     ] as const) {
       const relay = (action: () => unknown): void => {
-        if (index >= stalledCount) setTimeout(action, roundTripMs / 2);
+        if (index >= stalledCount) void resumed.then(() => setTimeout(action, roundTripMs / 2));
       };
       from.on("error", () => undefined);
       from.on("data", (chunk) => relay(() => to.write(chunk)));
@@ -46,5 +50,10 @@ export async function startRelay(
     server.close();
     for (const socket of connections) socket.destroy();
   });
-  return { port, connections, stall: () => (stalledCount = connections.length) };
+  return {
+    port,
+    connections,
+    stall: () => (stalledCount = connections.length),
+    pause: (ms) => void (resumed = sleep(ms)),
+  };
 }

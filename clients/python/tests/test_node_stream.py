@@ -38,15 +38,17 @@ class Node(ExternalWorkerServiceServicer):
     :param others: the other nodes that it reports
     """
 
-    def __init__(self, delays: Iterator[float], *others: str) -> None:
+    def __init__(self, delays: Iterator[float | None], *others: str) -> None:
         self._delays = delays
+        self.peers: set[str] = set()
         self._server = grpc.server(ThreadPoolExecutor())
         add_ExternalWorkerServiceServicer_to_server(self, self._server)  # type: ignore[no-untyped-call]
         self.port = self._server.add_insecure_port("127.0.0.1:0")
         self._nodes = [f"127.0.0.1:{self.port}", *others]
         self._server.start()
 
-    def Work(self, requests: Iterator[WorkRequest], _: Any) -> Iterator[WorkResponse]:
+    def Work(self, requests: Iterator[WorkRequest], context: Any) -> Iterator[WorkResponse]:
+        self.peers.add(context.peer())
         for request in requests:
             if request.HasField("hello"):
                 yield WorkResponse(welcome=WorkerWelcome(lease_ms=LEASE_MS, nodes=self._nodes))
@@ -115,6 +117,13 @@ def test_a_worker_stall_does_not_count_toward_the_node_timeout() -> None:
     node = Node(itertools.chain([0.0] * STALL_AFTER, [LATE_SECONDS / 2], itertools.repeat(0.0)))
 
     assert count_streams(f"127.0.0.1:{node.port}", stall=0.4 * LATE_SECONDS) == 1
+
+
+def test_the_worker_keeps_its_connection_to_a_node_that_grants_no_lease() -> None:
+    node = Node(itertools.chain([None, None], itertools.repeat(0.0)))
+
+    assert count_streams(f"127.0.0.1:{node.port}") >= 3
+    assert len(node.peers) == 1
 
 
 def test_a_silent_node_is_not_retried_under_its_other_name() -> None:

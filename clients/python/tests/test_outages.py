@@ -80,17 +80,39 @@ def test_a_call_does_not_wait_for_a_stalled_attempt(monkeypatch: pytest.MonkeyPa
 
 
 def test_a_worker_connects_if_that_outlasts_its_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
-    open_socket = channel.open_socket
+    open_socket, dialed = channel.open_socket, []
 
     async def slow(address: str) -> socket.socket:
-        await asyncio.sleep(1)
+        dialed.append(address)
+        await asyncio.sleep(2)
         return await open_socket(address)
 
     monkeypatch.setattr(channel, "open_socket", slow)
     monkeypatch.setattr("taskmesh.node_stream.MAX_TIMEOUT_SECONDS", 0.5)
+    monkeypatch.setattr("taskmesh.dial.REDIAL_SECONDS", WAIT_SECONDS)
     node = Node(iter([0.0] * 1_000))
 
     assert count_streams(f"127.0.0.1:{node.port}") > 1
+    assert len(dialed) == 1
+
+
+def test_a_stalled_handshake_gets_only_one_spare(monkeypatch: pytest.MonkeyPatch) -> None:
+    dialed = []
+
+    async def connects(address: str) -> None:
+        dialed.append(address)
+
+    async def connect() -> bool:
+        loop = asyncio.get_running_loop()
+        monkeypatch.setattr(loop, "create_connection", lambda *_, **__: loop.create_future())
+        return await channel.Channels().open("127.0.0.1:1").is_ready(WAIT_SECONDS)
+
+    monkeypatch.setattr(channel, "open_socket", connects)
+    monkeypatch.setattr(channel, "CONNECT_SECONDS", 1)
+    monkeypatch.setattr("taskmesh.dial.REDIAL_SECONDS", 0.01)
+
+    assert not asyncio.run(connect())
+    assert len(dialed) == 2
 
 
 @pytest.mark.parametrize("fault", ["fails", "hangs"])

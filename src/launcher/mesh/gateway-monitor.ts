@@ -2,9 +2,12 @@
 import http from "node:http";
 import https from "node:https";
 import type { SupervisorProblem } from "../../contract/fitness.js";
-import { ASK_TIMEOUT_MS, Probe } from "../children/probe.js";
+import { Probe } from "../children/probe.js";
 import { processProblem } from "../children/process-problem.js";
 import type { SupervisedChild } from "../children/supervised-child.js";
+
+/** The probe reports a slow gateway much earlier. Giving up then would only add a TLS handshake to its load. */
+const ABANDON_AFTER_MS = 30_000;
 
 export class GatewayMonitor {
   readonly #gateway: SupervisedChild;
@@ -16,7 +19,7 @@ export class GatewayMonitor {
     this.#gateway = gateway;
     // The request has no credentials, and the certificate need not name the address that the gateway listens on.
     this.#agent = new client.Agent({ keepAlive: true, rejectUnauthorized: false });
-    const options = { agent: this.#agent, timeout: ASK_TIMEOUT_MS };
+    const options = { agent: this.#agent, timeout: ABANDON_AFTER_MS };
     // Any status will do: a gateway that requires client certificates rejects this request.
     const check = (): Promise<void> =>
       new Promise((resolve, reject) => {
@@ -29,8 +32,8 @@ export class GatewayMonitor {
   }
 
   async run(signal: AbortSignal): Promise<void> {
+    signal.addEventListener("abort", () => this.#agent.destroy());
     await this.#probe.run(signal);
-    this.#agent.destroy();
   }
 
   problems(): SupervisorProblem[] {

@@ -1,11 +1,15 @@
 // Opens a connection without waiting for the kernel's retransmissions, whose intervals grow to a minute during an
 // outage. While no attempt has finished, another starts at a fixed interval. The earlier ones stay open, so that a
 // slow link or a starved process still connects, and the first to complete its handshake is used.
+//
+// An attempt that has connected waits for a busy server, or for a load balancer's dead backend. Only the latter needs
+// another attempt, so redialing stops at one spare.
 import { connect, type Socket } from "node:net";
 import { type HostPort, joinHostPort } from "../../contract/input/host-port.js";
 import { addressesOf } from "./host-addresses.js";
 
 const REDIAL_MS = 2_000;
+const MAX_CONNECTED_ATTEMPTS = 2;
 /** The head start of each IP address of a host over the next one (RFC 8305). */
 const STAGGER_MS = 250;
 
@@ -91,7 +95,8 @@ class Attempts<Connection> {
 
   /** Resolves the name each time, because it may have moved. */
   async #tryHost(): Promise<void> {
-    if (this.#isResolvingName) return;
+    const connected = [...this.#sockets].filter((one) => !one.connecting && !one.destroyed);
+    if (this.#isResolvingName || connected.length >= MAX_CONNECTED_ATTEMPTS) return;
     this.#isResolvingName = true;
     const { host } = this.#target;
     const addresses = (await addressesOf(host)).filter(

@@ -1,6 +1,7 @@
 // Replaces a silent connection when an outage ends. Its retransmission timer has backed off, so it would stay
 // silent for up to as long as the outage lasted. A slow link or a busy peer causes the same silence, and Node.js
 // exposes no TCP state to distinguish them. New connections do: only after an outage do they suddenly become fast.
+// Probes are repeated only while they reach nobody, because a busy peer has to accept each one.
 import type { Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { dial } from "./dial.js";
@@ -12,29 +13,25 @@ const SLOW_PROBE_MS = 900;
 /** The queue of a saturated link does not shrink by this factor while an upload continues. */
 const RECOVERY_FACTOR = 8;
 
-const watched = new WeakSet<Socket>();
+/** What each connection had received when its last watch started. */
+const watchedAtBytes = new WeakMap<Socket, number>();
 
-/** Call it for a connection whose response is overdue. The watch stops when the connection receives anything. */
-export function closeAfterOutage(socket: Socket, probe = timeToConnectMs): void {
-  if (watched.has(socket)) return;
-  watched.add(socket);
-  void watch(socket, probe).finally(() => watched.delete(socket));
-}
-
-async function watch(socket: Socket, probe: typeof timeToConnectMs): Promise<void> {
+/** Call it for a connection whose response is overdue. Each silence is investigated once. */
+export async function closeAfterOutage(socket: Socket, probe = timeToConnectMs): Promise<void> {
   const { remoteAddress: host, remotePort: port, bytesRead } = socket;
-  if (host === undefined || port === undefined) return;
+  if (host === undefined || port === undefined || watchedAtBytes.get(socket) === bytesRead) return;
+  watchedAtBytes.set(socket, bytesRead);
   const isSilent = (): boolean => !socket.destroyed && socket.bytesRead === bytesRead;
   let slowestMs = 0;
-  while (isSilent()) {
+  for (let slowSuccesses = 0; slowSuccesses < 2 && isSilent();) {
     const probeMs = await probe(host, port);
-    const hasRecovered = slowestMs > SLOW_PROBE_MS && probeMs * RECOVERY_FACTOR < slowestMs;
-    if (hasRecovered && isSilent())
+    if (probeMs * RECOVERY_FACTOR < slowestMs && isSilent())
       socket.destroy(new Error("the connection stalled in an outage"));
+    if (probeMs <= SLOW_PROBE_MS) return;
     slowestMs = Math.max(slowestMs, probeMs);
     // A slow success may be the end of the outage, which the next probe confirms.
-    if (probeMs <= SLOW_PROBE_MS || probeMs === PROBE_TIMEOUT_MS)
-      await sleep(PROBE_INTERVAL_MS, undefined, { ref: false });
+    if (probeMs !== PROBE_TIMEOUT_MS) slowSuccesses += 1;
+    else await sleep(PROBE_INTERVAL_MS, undefined, { ref: false });
   }
 }
 

@@ -23,7 +23,7 @@ export function probeWhenIdle(client: Redis, everyMs = PROBE_EVERY_MS): () => vo
     ({ bytesRead } = client.stream);
     if (!isIdle) return;
     // A long command timeout must not prolong an outage.
-    if (isPinging) closeAfterOutage(client.stream);
+    if (isPinging) void closeAfterOutage(client.stream);
     else client.ping().then(finishPing, finishPing);
     isPinging = true;
   }, everyMs).unref();

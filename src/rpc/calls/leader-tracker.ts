@@ -28,6 +28,7 @@ export class LeaderTracker {
   #version = 0;
   #slackMs = 0;
   #pendingLookup: Promise<void> | undefined;
+  #lookedUpAtMs = -Infinity;
   #timer: NodeJS.Timeout | undefined;
 
   constructor(pool: ClientPool, peers: Peers) {
@@ -98,7 +99,11 @@ export class LeaderTracker {
    * @returns a function that unsubscribes
    */
   onNewLeader(listener: () => void): () => void {
-    const timer = setInterval(() => void this.lookUp(), SLOW_CALL_MS + this.#slackMs).unref();
+    const intervalMs = SLOW_CALL_MS + this.#slackMs;
+    // The slow calls share their lookups, which would otherwise follow each other without a pause.
+    const timer = setInterval(() => {
+      if (performance.now() - this.#lookedUpAtMs >= intervalMs / 2) void this.lookUp();
+    }, intervalMs).unref();
     this.#listeners.add(listener);
     return () => {
       clearInterval(timer);
@@ -121,6 +126,7 @@ export class LeaderTracker {
   }
 
   async #queryNodes(): Promise<void> {
+    this.#lookedUpAtMs = performance.now();
     const candidates = this.#peers.reachableFirst(undefined).slice(0, LEADER_LOOKUP_PEERS);
     // No node knows a leader: `leader` stays unset.
     await Promise.any(candidates.map((address) => this.#queryNode(address))).catch(() =>

@@ -8,6 +8,10 @@ import { FLOW_WINDOW_BYTES, SLOWEST_BYTES_PER_MS } from "./fixed-limits.js";
 
 /** A client closes the connection if a ping is not acknowledged and nothing else arrives for this long. */
 const SILENCE_TIMEOUT_MS = 2_000;
+/** A peer that has recently been slow gets longer, because a new connection would cost it a handshake. */
+const SILENCE_PER_RESPONSE_TIME = 4;
+const MAX_SILENCE_MS = 8_000;
+const SLOWNESS_HALF_LIFE_MS = 15_000;
 /** A server that is receiving a request sends something this often. */
 const UPLOAD_ACK_INTERVAL_MS = 500;
 /** The ping timeout for grpc-js, which closes the connection after this time even if other data arrives. */
@@ -23,17 +27,26 @@ export function closeIfSilent(session: Http2Session, socket: Socket, handshakeMs
   const ping = session.ping.bind(session) as (callback: PingCallback) => boolean;
   let deliveredBytes = 0;
   let roundTripMs = handshakeMs;
+  let allowance = { ms: 0, atMs: 0 };
+  const allowedMs = (): number =>
+    allowance.ms * 2 ** ((allowance.atMs - performance.now()) / SLOWNESS_HALF_LIFE_MS);
+  const recordResponse = (durationMs: number): void => {
+    const ms = Math.min(MAX_SILENCE_MS, SILENCE_PER_RESPONSE_TIME * durationMs);
+    allowance = { ms: Math.max(ms, allowedMs()), atMs: performance.now() };
+  };
+  recordResponse(handshakeMs);
   session.ping = ((callback: PingCallback): boolean => {
     const { bytesWritten } = socket;
     let { bytesRead } = socket;
     let silentMs = 0;
+    const limitMs = Math.max(allowedMs(), 2 * roundTripMs);
     const check = (): void => {
       silentMs = socket.bytesRead === bytesRead ? silentMs + SILENCE_TIMEOUT_MS : 0;
       ({ bytesRead } = socket);
       // Node.js reads nothing while a write waits for space in the socket's buffer.
       const sendingBytes = Math.min(FLOW_WINDOW_BYTES, socket.bytesWritten - deliveredBytes);
-      if (silentMs > 2 * roundTripMs + sendingBytes / SLOWEST_BYTES_PER_MS) socket.destroy();
-      else if (silentMs > 0) closeAfterOutage(socket);
+      if (silentMs > limitMs + sendingBytes / SLOWEST_BYTES_PER_MS) socket.destroy();
+      else if (silentMs > limitMs) void closeAfterOutage(socket);
     };
     // After a stall of this process, read the socket before concluding that the peer is silent.
     const timer = setInterval(() => setImmediate(check), SILENCE_TIMEOUT_MS).unref();
@@ -41,6 +54,7 @@ export function closeIfSilent(session: Http2Session, socket: Socket, handshakeMs
       clearInterval(timer);
       deliveredBytes = bytesWritten;
       roundTripMs = Math.min(roundTripMs, durationMs);
+      recordResponse(durationMs);
       callback(error, durationMs, payload);
     });
   }) as Http2Session["ping"];

@@ -70,6 +70,8 @@ async function connectToNode(
   secureConnector: SecureConnector,
   options: ChannelOptions,
 ): Promise<Transport> {
+  /** The attempts that are closed after this need no explanation, which would take another connection. */
+  let isFinished = false;
   const handshake = async (socket: Socket): Promise<Transport> => {
     const tunnelTarget: unknown = options["grpc.http_connect_target"];
     if (typeof tunnelTarget === "string")
@@ -85,7 +87,9 @@ async function connectToNode(
     const transport = await connector
       .createSession(secured, address, options)
       .catch(async (error: unknown) => {
-        throw isDirect && !secured.secure ? await explainPlaintextFailure(error, peer) : error;
+        throw isDirect && !secured.secure && !isFinished
+          ? await explainPlaintextFailure(error, peer)
+          : error;
       });
     const { session } = transport as unknown as { readonly session: Http2Session };
     closeIfSilent(session, secured.socket, performance.now() - startMs);
@@ -106,6 +110,8 @@ async function connectToNode(
   } catch (error) {
     if (!signal.aborted) recordAttempt(target.path, error);
     throw error;
+  } finally {
+    isFinished = true;
   }
 }
 

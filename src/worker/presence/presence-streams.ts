@@ -31,7 +31,7 @@ const LAST_PING_MS = 1_000;
 const COVER_CHECK_INTERVAL_MS = 50;
 /**
  * A load balancer may have picked a dead backend. The timeout doubles each time it expires, to allow for slow
- * links.
+ * links. An address that is known to be direct has none, because a second connection would reach the same busy node.
  */
 const FIRST_RESPONSE_TIMEOUT_MS = 1_000;
 
@@ -169,9 +169,10 @@ export class PresenceStreams {
       slot.pingNow = undefined;
       connection.ping(this.#pingOf(slot, sentIds));
       // A close is not evidence of a crash before the second ping, or after a silence as long as `ATTESTATION_MS`.
-      const timeoutMs = isEstablished
-        ? ATTESTATION_MS
-        : FIRST_RESPONSE_TIMEOUT_MS * 2 ** slot.timeouts;
+      const timeoutMs =
+        isEstablished || this.#isProxiedByAddress.get(address) === false
+          ? ATTESTATION_MS
+          : FIRST_RESPONSE_TIMEOUT_MS * 2 ** slot.timeouts;
       schedule(slot, Math.min(ATTESTATION_MS, timeoutMs), () => {
         if (!isEstablished) slot.timeouts += 1;
         endStream("ok");

@@ -4,6 +4,7 @@ import { createServer as createHttpServer } from "node:http";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import {
   Client,
   type ClientOptions,
@@ -80,6 +81,20 @@ test("a call fails before its deadline if the peer stops responding", async () =
   const relay: FaultyRelay = await startRelay(await serve(() => relay.stall()));
 
   expect(await call(relay.port, 1)).toBe(status.UNAVAILABLE);
+});
+
+test("a connection to a peer that has been slow outlasts a longer stall", async () => {
+  const respond = async (callback: sendUnaryData<Buffer>) => {
+    for (const stallMs of [0, 1_200, 3_000]) {
+      relay.pause(stallMs);
+      await sleep(stallMs + 300);
+    }
+    callback(null, Buffer.alloc(0));
+  };
+  const relay: FaultyRelay = await startRelay(await serve((callback) => void respond(callback)));
+
+  expect(await call(relay.port, 1)).toBe(status.OK);
+  expect(relay.connections).toHaveLength(1);
 });
 
 test("a call connects again if its handshake stalls, unlike one on another channel", async () => {

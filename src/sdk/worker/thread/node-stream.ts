@@ -200,8 +200,7 @@ export class NodeStream {
       return;
     }
     const { channel = credentials.createInsecure() } = this.#options;
-    const client =
-      this.#standbys.takeIfConnected(node) ?? new Client(node, channel, NODE_CHANNEL_OPTIONS);
+    const client = this.#standbys.take(node) ?? new Client(node, channel, NODE_CHANNEL_OPTIONS);
     const connection: Connection = {
       node,
       client,
@@ -313,7 +312,7 @@ export class NodeStream {
     const [selfAddress = connection.node, ...others] = nodes;
     this.#advertisedNodes = [...new Set([connection.node, ...others, selfAddress])];
     this.#rotation.markReached(connection.node);
-    this.#standbys.close();
+    this.#standbys.recordWelcome(nodes);
     resolveAllInAdvance(this.nodes);
     if (!connection.isWelcomed) this.#recordResponseTime(connection.sinceMs);
     connection.isWelcomed = channel.isWelcomed = true;

@@ -71,6 +71,24 @@ describe("dialing", () => {
     expect(events).toEqual(["start", "end", "start", "end"]);
   });
 
+  test("sends a server that is slow to respond only one spare connection", async () => {
+    const { port, accepted } = await listen();
+    // Each poll advances the time to the next attempt.
+    vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
+    onTestFinished(() => void vi.useRealTimers());
+    const greeting = dial({ host: HOST, port }, greeted);
+    await expect.poll(() => accepted.length).toBe(2);
+
+    await vi.advanceTimersByTimeAsync(20_000);
+    // The server accepts connections in order.
+    const last = connect(port, HOST).on("error", () => undefined);
+    await expect.poll(() => accepted.at(-1)?.remotePort === last.localPort).toBe(true);
+
+    expect(accepted).toHaveLength(3);
+    accepted[0]?.write("hello");
+    expect(await greeting).toBe("hello");
+  });
+
   test("reports a refusal and a timeout", async () => {
     const closed = { host: HOST, port: (await freePorts(1))[0] ?? 0 };
     await expect(dial(closed, greeted)).rejects.toMatchObject({ code: "ECONNREFUSED" });
@@ -138,20 +156,18 @@ describe("a host name", () => {
 describe("a silent connection", () => {
   test.each([
     ["is closed if new connections suddenly become fast", [3_000, 1], true],
-    ["stays open on a saturated link", [3_000, 1_500, 950], false],
-    ["stays open if only the peer is busy", [1, 1], false],
+    ["is closed after an outage that outlasts a probe", [10_000, 3_000, 1], true],
+    ["stays open on a saturated link, after two probes", [3_000, 1_500], false],
+    ["stays open if only the peer is busy, after one probe", [1], false],
   ])("%s", async (_, probesMs, isClosed) => {
     const socket = connect((await listen()).port, HOST).on("error", () => undefined);
     await once(socket, "connect");
-    let isExhausted = false;
+    let count = 0;
+    const probe = () => Promise.resolve(probesMs[count++] ?? expect.fail("too many probes"));
 
-    closeAfterOutage(socket, () => {
-      const probeMs = probesMs.shift();
-      isExhausted = probeMs === undefined;
-      return probeMs === undefined ? new Promise(() => undefined) : Promise.resolve(probeMs);
-    });
+    await closeAfterOutage(socket, probe);
+    await closeAfterOutage(socket, probe);
 
-    await expect.poll(() => isExhausted || socket.destroyed).toBe(true);
-    expect(socket.destroyed).toBe(isClosed);
+    expect([socket.destroyed, count]).toEqual([isClosed, probesMs.length]);
   });
 });

@@ -24,6 +24,8 @@ const CONSECUTIVE_LEASES = 20;
 const STALLS = 5;
 const SLOWDOWN_SEQUENCE = 5;
 
+/** The client's end of each stream's connection, by the address of the node. */
+const peersOf = new Map<string, string[]>();
 const cleanups: (() => void)[] = [];
 afterEach(() => {
   for (const cleanup of cleanups.splice(0)) cleanup();
@@ -44,6 +46,7 @@ async function startNode(
   const server = new Server();
   const work = (stream: ServerDuplexStream<WorkRequest, WorkResponse>): void => {
     const send = (kind: WorkResponse["kind"]): void => void stream.write({ kind });
+    peersOf.get(address)?.push(stream.getPeer());
     stream.on("error", () => undefined);
     stream.on("data", ({ kind }: WorkRequest) => {
       if (kind?.$case === "hello") {
@@ -70,6 +73,7 @@ async function startNode(
     });
   });
   address = `127.0.0.1:${port}`;
+  peersOf.set(address, []);
   return address;
 }
 
@@ -177,6 +181,34 @@ test("a worker uses a connection that completes after it has moved on", async ()
   await waitFor("its other attempts are closed", () =>
     dead.connections.every((socket) => socket.destroyed),
   );
+});
+
+test("a worker keeps its connection to a node that grants no lease", async () => {
+  const address = await startNode(Infinity);
+  const peers = peersOf.get(address) ?? [];
+
+  startStream([address], () => undefined);
+
+  await waitFor("the worker has opened three streams", () => peers.length >= 3);
+  expect(new Set(peers).size).toBe(1);
+});
+
+test("a worker connects again through a load balancer, which may pick another node", async () => {
+  const balancer = await startRelay(Number((await startNode(Infinity)).split(":")[1]));
+
+  startStream([`127.0.0.1:${balancer.port}`], () => undefined);
+
+  await expect.poll(() => balancer.connections.length).toBeGreaterThan(1);
+});
+
+test("a worker waits for its handshake with a busy node instead of starting more", async () => {
+  const port = Number((await startNode(0)).split(":")[1]);
+  const busy = await startRelay(port, { stalledConnections: Infinity });
+
+  const abandonedNodes = startStream([`127.0.0.1:${busy.port}`], () => undefined);
+
+  await waitFor("the worker has timed out three times", () => abandonedNodes.length >= 3);
+  expect(busy.connections).toHaveLength(2);
 });
 
 test("a worker does not retry a silent node under another address", async () => {

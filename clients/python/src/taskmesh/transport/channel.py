@@ -40,6 +40,8 @@ PING_AFTER_SECONDS = 1.0
 RECEIVE_WINDOW_BYTES = 4 * 1_048_576
 #: Enough for the handshakes on a link with a round trip of several seconds.
 CONNECT_SECONDS = 20.0
+#: One spare is for a load balancer's dead backend. More would slow a busy node.
+MAX_HANDSHAKES = 2
 #: A frozen node never confirms the shutdown, and calls on its connection wait for that.
 TLS_SHUTDOWN_SECONDS = 0.1
 
@@ -96,6 +98,8 @@ class Channel(client.Channel):
         #: Whether that attempt found no listener at the address.
         self.was_refused = False
         self._connecting_since = 0.0
+        #: Those that the current connection attempt has started.
+        self._handshake_count = 0
         host, port = host_and_port(address)
         self._tls_loader = tls
         self._tls = tls.load() if tls else None
@@ -138,6 +142,12 @@ class Channel(client.Channel):
         if (remaining_seconds := seconds - self.connecting_seconds) > 0:
             await asyncio.wait({attempt}, timeout=remaining_seconds)
         return attempt.done() and attempt.result()
+
+    def discard(self) -> None:
+        """Closes the channel, and stops its attempt to connect in the background."""
+        if self._connecting is not None:
+            self._connecting.cancel()
+        self.close()
 
     def abort(self) -> None:
         """Unlike `close`, this does not need the loop to run until TLS has shut down."""
@@ -286,6 +296,7 @@ class Channel(client.Channel):
 
     async def _attempt_connection(self) -> Http2Protocol:
         sock = await open_socket(self._address)
+        self._handshake_count += 1
         _, protocol = await asyncio.get_running_loop().create_connection(
             self._protocol_factory,
             sock=sock,
@@ -299,9 +310,14 @@ class Channel(client.Channel):
         if self._tls_loader is not None:
             with suppress(RefusedError):
                 self._tls = self._tls_loader.load(self._tls)
+        self._handshake_count = 0
         try:
             async with asyncio.timeout(CONNECT_SECONDS):
-                protocol = await with_redial(self._attempt_connection, Http2Protocol.abort)
+                protocol = await with_redial(
+                    self._attempt_connection,
+                    Http2Protocol.abort,
+                    lambda: self._handshake_count < MAX_HANDSHAKES,
+                )
         except OSError as error:
             self._handshakes.record_failure(self._address, error)
             raise

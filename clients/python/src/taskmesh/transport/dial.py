@@ -97,7 +97,11 @@ async def connect(family: int, address: Any) -> socket.socket:
     return sock
 
 
-async def with_redial(attempt: Callable[[], Awaitable[T]], discard: Callable[[T], object]) -> T:
+async def with_redial(
+    attempt: Callable[[], Awaitable[T]],
+    discard: Callable[[T], object],
+    may_redial: Callable[[], bool] = lambda: True,
+) -> T:
     """Starts another attempt at a fixed interval, and returns the outcome of the first to finish.
 
     During an outage, the intervals of the kernel's retransmissions grow to a minute. Earlier
@@ -108,7 +112,8 @@ async def with_redial(attempt: Callable[[], Awaitable[T]], discard: Callable[[T]
     attempts: set[asyncio.Future[T]] = set()
     try:
         while True:
-            attempts.add(asyncio.ensure_future(attempt()))
+            if may_redial():
+                attempts.add(asyncio.ensure_future(attempt()))
             done, _ = await asyncio.wait(
                 attempts, timeout=REDIAL_SECONDS, return_when=asyncio.FIRST_COMPLETED
             )

@@ -24,6 +24,11 @@ PING_TIMEOUT_MESSAGE = "the node did not respond to a ping"
 #: Silence is counted in ticks, so that a stall of this process counts as only one.
 TICK_SECONDS = 0.5
 PING_TIMEOUT_TICKS = 4
+#: A peer that has recently been slow gets longer, because a new connection costs it a handshake.
+TIMEOUT_PER_RESPONSE_TIME = 4
+MAX_PING_TIMEOUT_TICKS = 16
+#: Halves that allowance in 15 s.
+DECAY_PER_TICK = 0.977
 #: An upload requests an acknowledgement this often, which is twice a second at 512 kbit/s.
 ACK_INTERVAL_BYTES = 32_768
 #: The smallest limit that HTTP/2 allows. An acknowledgement can only be requested between frames.
@@ -63,6 +68,7 @@ class Http2Protocol(H2Protocol):
         self._silent_ticks = 0
         #: The value of `_silent_ticks` when the unanswered ping was sent.
         self._pinged_at: int | None = None
+        self._allowed_ticks = 0.0
         #: How many streams had been opened when the peer last sent something.
         self._streams_at_last_receive = 0
         self._ticker: asyncio.TimerHandle | None = None
@@ -82,6 +88,9 @@ class Http2Protocol(H2Protocol):
         if not self._is_accepted and not data.startswith(TLS_ALERT):
             self._is_accepted = True
             self._on_accepted()
+        if self._pinged_at is not None:
+            ticks = TIMEOUT_PER_RESPONSE_TIME * (self._silent_ticks - self._pinged_at + 1)
+            self._allowed_ticks = min(MAX_PING_TIMEOUT_TICKS, max(self._allowed_ticks, ticks))
         self._silent_ticks, self._pinged_at = 0, None
         self._streams_at_last_receive = self.connection.streams_started
         if not self.connection.is_closing():
@@ -107,8 +116,8 @@ class Http2Protocol(H2Protocol):
 
     @property
     def _has_timed_out(self) -> bool:
-        pinged_at = self._pinged_at
-        return pinged_at is not None and self._silent_ticks - pinged_at >= PING_TIMEOUT_TICKS
+        pinged_at, limit = self._pinged_at, max(PING_TIMEOUT_TICKS, self._allowed_ticks)
+        return pinged_at is not None and self._silent_ticks - pinged_at >= limit
 
     def _schedule_tick(self, ping_after: float) -> None:
         self._ticker = asyncio.get_running_loop().call_later(TICK_SECONDS, self._tick, ping_after)
@@ -118,6 +127,7 @@ class Http2Protocol(H2Protocol):
         if connection.is_closing():
             return
         self._silent_ticks += 1
+        self._allowed_ticks *= DECAY_PER_TICK
         is_in_use = (
             bool(self.processor.streams)
             or connection.streams_started > self._streams_at_last_receive

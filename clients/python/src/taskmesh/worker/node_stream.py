@@ -194,12 +194,14 @@ class NodeStream:
         """Returns why the stream ended."""
         self._stream_count += 1
         try:
-            channel = self._standbys.take_if_connected(stream.address) or self._open(stream.address)
+            channel = self._standbys.take(stream.address) or self._open(stream.address)
         except RefusedError as error:
             if self._short_lease_seconds is None:
                 raise
             # Its certificate is being renewed.
             return str(error)
+        # An attempt in the background outlasts the timeout of this stream.
+        channel.connect()
         stream.clock = channel.clock
         stream.send(WorkRequest(hello=self._hello(self._stream_count)))
         keepalive_task: asyncio.Task[None] | None = None
@@ -236,8 +238,6 @@ class NodeStream:
         except TimeoutError:
             if channel.has_connected:
                 self._rotation.reached(stream.address)
-            else:
-                self._standbys.add(stream.address, channel)
             if not self._rotation.is_unverified(stream.address):
                 self._timeouts += 1
             return "the node did not renew the lease" if self.is_open else "no response in time"
@@ -254,7 +254,10 @@ class NodeStream:
             for task in (keepalive_task, timeout_task):
                 if task is not None:
                     task.cancel()
-            channel.close()
+            if timeout.expired():
+                self._standbys.release(stream.address, channel)
+            else:
+                channel.discard()
 
     def _open(self, address: str) -> Channel:
         return self._channels.open(
@@ -272,7 +275,7 @@ class NodeStream:
         own_address, *others = welcome.nodes or [stream.address]
         self.nodes = list(dict.fromkeys([stream.address, *others, own_address, *self._seeds]))
         self._rotation.reached(stream.address)
-        self._standbys.close()
+        self._standbys.record_welcome(list(welcome.nodes))
         for address in self.nodes:
             with suppress(RefusedError):
                 resolve_in_advance(*host_and_port(address))

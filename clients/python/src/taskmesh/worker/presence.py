@@ -59,6 +59,8 @@ class Presence:
         self._slots = [Slot(number) for number in range(WITNESSES)]
         #: Addresses at which a stream has been established.
         self._reached: set[str] = set()
+        #: Those without a proxy, at which a second connection would reach the same busy node.
+        self._direct: set[str] = set()
         self._stream_ended = asyncio.Event()
         self._tasks = [asyncio.create_task(self._keep_open(slot)) for slot in self._slots]
         self._tasks.append(asyncio.create_task(self._watch_cover()))
@@ -87,6 +89,7 @@ class Presence:
         """
         known = self._addresses()
         self._reached &= {*known, *(one.address for one in self._slots)}
+        self._direct &= self._reached
         taken = {other.address for other in self._slots if other is not slot}
         free = [address for address in known if address not in taken]
         if self._reached.isdisjoint(taken):
@@ -114,7 +117,8 @@ class Presence:
             sent_at = time.monotonic()
             outbox.put_nowait(ping)
             # A witness ignores a close before the second ping or after this long without a ping.
-            seconds = RESPONSE_TIMEOUT_SECONDS if is_established else slot.first_response_seconds
+            is_at_node = is_established or address in self._direct
+            seconds = RESPONSE_TIMEOUT_SECONDS if is_at_node else slot.first_response_seconds
             deadline.reschedule(loop.time() + seconds)
 
         def receive(response: HoldResponse) -> None:
@@ -130,6 +134,8 @@ class Presence:
                 is_established = True
                 grace = LONG_GRACE if response.proxied else SHORT_GRACE
                 self._reached.add(address)
+                if not response.proxied:
+                    self._direct.add(address)
                 slot.tried.clear()
                 slot.first_response_seconds = FIRST_RESPONSE_SECONDS
                 send()
