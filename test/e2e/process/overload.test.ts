@@ -1,7 +1,7 @@
 // Floods a newly started mesh on default settings while it is short of CPU time. Throughput is not checked.
-import { setTimeout as sleep } from "node:timers/promises";
 import { expect, onTestFinished, test } from "vitest";
 import { MeshProcess } from "../../support/mesh-process.js";
+import { throttle } from "../../support/throttle.js";
 
 interface BatchResponse {
   code?: string;
@@ -9,26 +9,6 @@ interface BatchResponse {
 }
 
 const BATCH_SIZE = 1_000;
-
-/**
- * Lets processes run for a quarter of each period, as a container's CPU limit does. Returns a function that
- * lifts the limit.
- */
-function throttle(pids: number[]) {
-  const stopped = new AbortController();
-  const done = (async () => {
-    while (!stopped.signal.aborted) {
-      for (const pid of pids) process.kill(pid, "SIGSTOP");
-      await sleep(150);
-      for (const pid of pids) process.kill(pid, "SIGCONT");
-      await sleep(50);
-    }
-  })();
-  return () => {
-    stopped.abort();
-    return done;
-  };
-}
 
 test(
   "a CPU-starved mesh keeps its leader and reports exactly what it accepted",
@@ -41,10 +21,8 @@ test(
     await http.expectOk("POST", "/queues/flood/pause");
     const longTask = await http.submit({ type: "sleep", data: { ms: 3_600_000 } });
     const { term } = await http.cluster();
-    const stopThrottling = throttle([
-      mesh.gatewayPid(),
-      ...mesh.nodeIds.map((id) => mesh.nodePid(id)),
-    ]);
+    const pids = [mesh.gatewayPid(), ...mesh.nodeIds.map((id) => mesh.nodePid(id))];
+    const stopThrottling = throttle(pids, 50, 200);
     onTestFinished(stopThrottling);
 
     const items = Array.from({ length: BATCH_SIZE }, () => ({ type: "process", queue: "flood" }));

@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { killQuietly } from "../../../../src/tooling/processes.js";
 import type { MachinePart } from "../../../../src/contract/fitness.js";
+import { throttle } from "../../../support/throttle.js";
 import type { Packets } from "../network.js";
 import { MACHINE_TARGETS, PAIR_TARGETS } from "./roles.js";
 import { type Finding, PORTS, type ServerProcess, type Servers } from "./servers.js";
@@ -118,6 +119,12 @@ export const FAULTS = {
   "hung-fsync": hungSyncs,
   "slow-fsync": ofMachine(["disk"], ({ disks }, host) => disks.delaySyncs(host, SLOW_SYNC_MS)),
   "full-disk": ofMachine(["disk"], ({ disks }, host) => disks.fill(host)),
+
+  throttled: ofMachine([], (servers, host) => throttle(servers.pidsOf(host), 50, 500)),
+  "busy-node": ofMachine([], (servers, host) => {
+    servers.slowDownNode(host);
+    return () => servers.restoreNodeSpeed(host);
+  }),
 
   "frozen-node": frozen("node"),
   "frozen-gateway": frozen("gateway"),

@@ -3,60 +3,23 @@
 import { X509Certificate } from "node:crypto";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { PythonPackage } from "../../languages/python-package.js";
+import { describe, expect, test } from "vitest";
 import { waitFor } from "../../../support/wait-for.js";
 import { buildRelease, hasHistory, type Release, RELEASES } from "../../compatibility/releases.js";
 import { linesOf } from "../../torture/machines/report.js";
 import { stepsOf } from "../../torture/machines/sequence.js";
 import { Trial } from "../../torture/machines/trial.js";
 import { isPartial, labelOf, parseSelection } from "./fault-catalogue.js";
-import { type Load, PORTS, Servers } from "./servers.js";
+import { POLL, serverTests, TIMEOUT_MS } from "./server-tests.js";
+import { PORTS } from "./servers.js";
 
-const TIMEOUT_MS = 600_000;
-const POLL = { timeout: 120_000, interval: 250 };
 const TLS_PORTS = [PORTS.node, PORTS.gateway, PORTS.redis, PORTS.sentinel];
 const HOSTS = ["n1", "n2", "n3"];
-const LOAD: Load = { mode: "workflows", intervalMs: 1_000 };
 const TORTURE_SEED = 4;
 const TORTURE_FAULTS = ["hung-fsync:leader", "cut:leader-primary", "unplugged:both"];
 
-const python = new PythonPackage();
-const servers = new Servers();
-let skipReason: string;
-let startedAtMs: number;
-
-beforeAll(async () => {
-  skipReason = hasHistory ? await servers.prepare() : "requires the git history";
-  if (skipReason === "") await servers.installation.install();
-}, TIMEOUT_MS);
-afterAll(() => servers.remove());
-beforeEach((context) => {
-  if (skipReason !== "") context.skip(skipReason);
-  python.skipIfMissing(context);
-  startedAtMs = Date.now();
-  context.onTestFailed(() => {
-    for (const name of servers.network.processNames)
-      process.stderr.write([name, ...servers.logOf(name).slice(-40), ""].join("\n"));
-  });
-});
-
-async function waitForNewWork(): Promise<void> {
-  const nowMs = Date.now();
-  await expect.poll(() => servers.journal.idleSince(nowMs), POLL).toEqual([]);
-}
-
-async function expectNothingLost(): Promise<void> {
-  await waitForNewWork();
-  const nowMs = Date.now();
-  await expect.poll(() => servers.journal.unfinished(nowMs), POLL).toEqual([]);
-}
-
-async function expectFullService(): Promise<void> {
-  await expectNothingLost();
-  const failed = servers.journal.failedSince(startedAtMs);
-  expect(failed.filter(({ sentAtMs }) => sentAtMs >= startedAtMs)).toEqual([]);
-}
+const { servers, startApplications, waitForNewWork, expectNothingLost, expectFullService } =
+  serverTests(hasHistory ? "" : "requires the git history");
 
 /** Every file of a machine's folder, except its data. */
 function filesOf(host: string): Record<string, string> {
@@ -73,8 +36,10 @@ function filesOf(host: string): Record<string, string> {
 describe("three servers", { timeout: TIMEOUT_MS }, () => {
   test("of the previous release form a mesh", async () => {
     const release = await buildRelease(RELEASES.at(-1) as Release);
-    await servers.bootstrap(path.join(release, "src/bootstrap/taskmesh.mjs"));
-    servers.startApplications(LOAD, python.interpreter);
+    // The folders of release 0.4 have this setting.
+    const settings = { "redis.announce": "names" };
+    await servers.bootstrap(path.join(release, "src/bootstrap/taskmesh.mjs"), settings);
+    startApplications();
     await expectFullService();
   });
 
@@ -216,6 +181,7 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
   });
 
   test("form a new mesh if the first machine starts last", async () => {
+    const startedAtMs = Date.now();
     await servers.discard();
     await servers.init(HOSTS);
     for (const host of HOSTS.toReversed()) {
@@ -225,7 +191,7 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
       await waitFor(`${host} has started`, () => servers.logOf(host).length > lineCount);
     }
     await servers.waitUntilReady();
-    servers.startApplications(LOAD, python.interpreter);
+    startApplications();
     await waitForNewWork();
     await expect.poll(async () => (await servers.sentinelState("n1")).ip, POLL).toMatch(/^[\d.]+$/);
     expect(servers.journal.failedSince(startedAtMs)).toEqual([]);

@@ -6,6 +6,7 @@ import { withSettings } from "../../../../src/cli/init/machine-config.js";
 import { killQuietly } from "../../../../src/tooling/processes.js";
 import type { MachinePart } from "../../../../src/contract/fitness.js";
 import { loadConfig } from "../../../../src/platform/config/load.js";
+import { packageRoot, plainEnvironment } from "../../../support/built-cli.js";
 import { descendantsOf } from "../../../support/process-tree.js";
 import { waitFor } from "../../../support/wait-for.js";
 import { Network, type Settings } from "../network.js";
@@ -18,6 +19,8 @@ const TIMEOUT_MS = 150_000;
 const CALL_TIMEOUT_S = 15;
 /** The machine of the operator and the applications. */
 const CLIENT = "client";
+
+const SLOW_TURNS = JSON.stringify(path.join(packageRoot, "test/e2e/deploy/servers/slow-turns.cjs"));
 
 export const PORTS = { node: 50_051, gateway: 5_000, redis: 6_380, sentinel: 26_380 } as const;
 
@@ -139,7 +142,26 @@ export class Servers {
 
   start(host: string, command = this.#command): void {
     const server = [command, "server", "--config", this.#configOf(host)];
-    this.#start(host, host, this.names.asClient(server), this.disks.settingsOf(host));
+    this.#start(host, host, this.names.asClient(server), {
+      ...this.disks.settingsOf(host),
+      NODE_OPTIONS: `${plainEnvironment()["NODE_OPTIONS"] ?? ""} --require ${SLOW_TURNS}`,
+      SLOW_TURNS_FILE: this.#slowTurnsFileOf(host),
+    });
+  }
+
+  /** Makes each turn of the node's event loop take 150 to 750 ms. */
+  slowDownNode(host: string): void {
+    writeFileSync(this.#slowTurnsFileOf(host), "");
+  }
+
+  restoreNodeSpeed(host: string): void {
+    rmSync(this.#slowTurnsFileOf(host));
+  }
+
+  /** The length of the node's accept queue. */
+  async unacceptedConnectionsOf(host: string): Promise<number> {
+    const row = await this.network.exec("ss", "-N", host, "-Hltn", `sport = ${PORTS.node}`);
+    return Number(row.split(/\s+/)[1]);
   }
 
   /** Starts every machine whose `server` is not running, as systemd would. */
@@ -345,6 +367,10 @@ export class Servers {
   #start(host: string, name: string, command: readonly string[], settings: Settings): void {
     const logged = ["sh", "-c", 'exec "$@" >>"$0" 2>&1', path.join(this.#home, `${name}.log`)];
     this.network.start(host, [...logged, ...command], settings, name);
+  }
+
+  #slowTurnsFileOf(host: string): string {
+    return path.join(this.network.dataDirOf(host), "slow-turns");
   }
 
   #configOf(host: string): string {
