@@ -1,4 +1,4 @@
-// Runs three nodes, a gateway and applications as separate processes, each from a build that the test chooses.
+// Runs nodes, a gateway and applications as separate processes, each from a build that the test chooses.
 import { type ChildProcess, spawn } from "node:child_process";
 import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -27,24 +27,25 @@ export class MixedMesh {
   private constructor(
     readonly redis: RedisServer,
     readonly ports: readonly number[],
+    readonly nodeIds: readonly string[],
   ) {
     this.http = new MeshHttp(`http://127.0.0.1:${String(ports.at(-1))}`);
     this.configure({});
   }
 
-  static async create(): Promise<MixedMesh> {
-    return new MixedMesh(await RedisServer.start(), await freePorts(NODE_IDS.length + 1));
+  static async create(nodeIds = NODE_IDS): Promise<MixedMesh> {
+    return new MixedMesh(await RedisServer.start(), await freePorts(nodeIds.length + 1), nodeIds);
   }
 
   get addresses(): string[] {
-    return NODE_IDS.map((_, at) => `127.0.0.1:${String(this.ports[at])}`);
+    return this.nodeIds.map((_, at) => `127.0.0.1:${String(this.ports[at])}`);
   }
 
   /** Writes the config file, which applies to processes started afterwards. */
   configure(settings: object): void {
     const config = {
       redis: { url: this.redis.url },
-      nodes: { dataDir: this.dataDir, grpcPort: this.ports[0] },
+      nodes: { count: this.nodeIds.length, dataDir: this.dataDir, grpcPort: this.ports[0] },
       gateway: { port: this.ports.at(-1) },
       ...settings,
     };
@@ -70,7 +71,7 @@ export class MixedMesh {
   }
 
   startNode(id: string, build: string): StartedProcess {
-    const port = String(this.ports[NODE_IDS.indexOf(id)]);
+    const port = String(this.ports[this.nodeIds.indexOf(id)]);
     return this.#startCli(id, build, ["node", "--id", id, "--port", port]);
   }
 
@@ -78,7 +79,7 @@ export class MixedMesh {
     this.#startCli("gateway", build, ["gateway"]);
   }
 
-  async startAll(build: string, ids = NODE_IDS): Promise<void> {
+  async startAll(build: string, ids = this.nodeIds): Promise<void> {
     for (const id of ids) this.startNode(id, build);
     this.startGateway(build);
     await this.waitUntilReady(ids);
@@ -91,7 +92,7 @@ export class MixedMesh {
   }
 
   /** Waits until the current process of every node accepts tasks. */
-  async waitUntilReady(ids = NODE_IDS): Promise<void> {
+  async waitUntilReady(ids = this.nodeIds): Promise<void> {
     const pids = ids.map((id) => this.#processes.get(id)?.child.pid);
     const areActive = async () => {
       const active = (await this.http.workers()).filter(({ state }) => state === "active");
