@@ -1,13 +1,15 @@
-// Vitest configuration. src/bootstrap/test.mjs selects the directories of `npm test`. Only `npm run test:all`
-// includes test/e2e.
+// Vitest configuration. src/bootstrap/test.mjs selects the directories of `npm test`. The other test commands
+// include test/e2e, and test/support/schedule/tiers.ts selects their files.
 import { randomUUID } from "node:crypto";
-import { readdirSync, readFileSync } from "node:fs";
-import { join, sep } from "node:path";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
 import { configDefaults, defineConfig } from "vitest/config";
 import { MAX_WORKERS } from "./test/support/free-ports.js";
 import { LongestFirst, scheduledPool } from "./test/support/schedule/scheduler.js";
+import { filesOfTier, TEST_FILES } from "./test/support/schedule/tiers.js";
 
 const includesEndToEnd = process.env["TASKMESH_ALL_TESTS"] === "true";
+const selected = new Set(filesOfTier(process.env["TASKMESH_TEST_TIER"]));
 
 // Only npm needs these certificates, and loading them triples the time that Node.js takes to start.
 const { NODE_EXTRA_CA_CERTS } = process.env;
@@ -19,11 +21,9 @@ delete process.env["NODE_EXTRA_CA_CERTS"];
  * a client that is reconnecting.
  */
 function filesWithFakeClock(): string[] {
-  const root = join(import.meta.dirname, "test");
-  return readdirSync(root, { recursive: true, encoding: "utf8" })
-    .filter((path) => path.endsWith(".test.ts"))
-    .filter((path) => /useFakeTimers|setSystemTime/.test(readFileSync(join(root, path), "utf8")))
-    .map((path) => `test/${path.replaceAll(sep, "/")}`);
+  return TEST_FILES.filter((file) =>
+    /useFakeTimers|setSystemTime/.test(readFileSync(join(import.meta.dirname, file), "utf8")),
+  );
 }
 
 /**
@@ -43,14 +43,19 @@ const ALONE = [
   // It limits its mesh to a share of the CPU time, which other files would reduce further.
   "test/e2e/process/overload.test.ts",
   // Three whole machines need both cores, and would starve the mesh of another file.
-  "test/e2e/deploy/servers/*.test.ts",
+  "test/e2e/deploy/servers/growth.test.ts",
+  "test/e2e/deploy/servers/servers.test.ts",
 ];
 
 export default defineConfig({
   test: {
     sequence: { sequencer: LongestFirst },
     pool: scheduledPool,
-    exclude: [...configDefaults.exclude, ...(includesEndToEnd ? [] : ["test/e2e/**"])],
+    exclude: [
+      ...configDefaults.exclude,
+      ...(includesEndToEnd ? [] : ["test/e2e/**"]),
+      ...TEST_FILES.filter((file) => !selected.has(file)),
+    ],
     experimental: { fsModuleCache: true },
     setupFiles: ["test/support/setup.ts"],
     provide: { runId: randomUUID() },

@@ -81,7 +81,8 @@ try {
   setPriority(constants.priority.PRIORITY_LOW);
   const [reports] = await Promise.all([runChecks(checks), tests]);
   for (const report of reports) console.log(report);
-  if (isQuick) console.log("`npm run test:all` adds the other integration tests and test/e2e");
+  if (isQuick)
+    console.log("`npm run test:gate` adds the other tests that CI runs for every change");
 } catch (error) {
   totals.failed += 1;
   printSetupError(error);
