@@ -43,7 +43,31 @@ export function createClient(
     hideLogin(error);
     if (selectFailureOf(error) !== undefined) redis.disconnect(true);
   });
-  return redis;
+  return Object.assign(redis, { setSocketTimeout: closeIfNoReply });
+}
+
+/** The members of an ioredis client that implement `socketTimeout`. */
+interface SocketTimer extends Pick<Redis, "stream" | "options" | "commandQueue"> {
+  socketTimeoutTimer: NodeJS.Timeout | undefined;
+}
+
+/**
+ * Replaces a private method, whose timer fires before the socket is read. After each stall of its own, a process
+ * would drop all its connections and pay for new handshakes.
+ */
+function closeIfNoReply(this: SocketTimer): void {
+  const { stream, options } = this;
+  const closeUnlessRead = (): void => {
+    if (this.socketTimeoutTimer !== timer) return;
+    stream.destroy(new Error(`Socket timeout: no reply within ${options.socketTimeout} ms`));
+  };
+  const timer = setTimeout(() => setImmediate(closeUnlessRead), options.socketTimeout);
+  this.socketTimeoutTimer = timer;
+  stream.once("data", () => {
+    clearTimeout(timer);
+    this.socketTimeoutTimer = undefined;
+    if (this.commandQueue.length > 0) closeIfNoReply.call(this);
+  });
 }
 
 /** The server that a client created from a URL connects to. */

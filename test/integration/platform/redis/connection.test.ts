@@ -69,6 +69,20 @@ const disconnected = (reason: string) => ({
 const healthy = { connected: true, error: undefined };
 
 describe("a connection", () => {
+  it("stays open if a reply is late only because this process has stalled", async () => {
+    const connection = connect({ url: (await startRedis()).url }, { commandTimeoutMs: 1_500 });
+    await waitForState(connection, healthy);
+    const id = await connection.client.client("ID");
+
+    // Timers come next in the event loop, before the socket is read.
+    await new Promise(setImmediate);
+    const reply = connection.client.ping().catch(() => undefined);
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_600);
+    await reply;
+
+    expect(await connection.client.client("ID")).toBe(id);
+  });
+
   it("reports a wrong password, and connects once it is correct", async () => {
     const server = await startRedis({ password: "secret" });
     const connection = connect({ url: server.url, password: "secret" });
