@@ -134,7 +134,14 @@ export class FitnessMonitor implements NodeFitness {
     this.#updateRouting(findings, this.#sidelinedBy);
     const nowMs = this.#parts.monotonicMs();
     const recent = this.#recentFaults.findings(mesh, findings, this.#report.uptimeMs, nowMs);
-    return [...findings, ...recent];
+    // Slack keeps work from moving during an overload. It must not let a starved node count toward fault tolerance.
+    const overdue = mesh.members
+      .filter(({ id, isSilent }) => this.#received.has(id) && !isSilent && this.#isSilent(id, 0))
+      .map(({ id }) => ({
+        ...{ nodeId: id, part: "node", peerId: "", lasting: false },
+        message: `node ${id}: its report is overdue; it may be short of CPU time`,
+      }));
+    return [...findings, ...overdue, ...recent];
   }
 
   /**
@@ -205,12 +212,11 @@ export class FitnessMonitor implements NodeFitness {
     }
   }
 
-  #isSilent(id: string): boolean {
-    const { raft, monotonicMs } = this.#parts;
-    const nowMs = monotonicMs();
+  #isSilent(id: string, slackMs = this.#parts.raft.slackMs): boolean {
+    const nowMs = this.#parts.monotonicMs();
     const atMs = this.#received.get(id)?.atMs;
     const silentMs = atMs === undefined ? this.#expected.msOf(id, nowMs) : nowMs - atMs;
-    return silentMs > SILENT_AFTER_MS + raft.slackMs;
+    return silentMs > SILENT_AFTER_MS + slackMs;
   }
 
   #mesh({ membership, role }: RaftStatus): MeshReports {

@@ -123,6 +123,14 @@ test("a report that arrives late is ignored, but a sender whose clock went back 
   expect(mesh.findings()).toEqual(["n2 redis-access"]);
 });
 
+test("a starved node stops counting toward fault tolerance, however much slack it has caused", () => {
+  const mesh = new Mesh();
+  mesh.slackMs = 10_000;
+  mesh.frozen.add("n2");
+  mesh.run(4_000);
+  expect(mesh.at("n1").findings()).toMatchObject([{ nodeId: "n2", part: "node", lasting: false }]);
+});
+
 describe("after a network fault", () => {
   const messages = (mesh: Mesh) =>
     mesh
