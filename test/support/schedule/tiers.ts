@@ -85,7 +85,15 @@ export const LONG_GROUPS: Readonly<Record<string, { tests: string[]; sources: st
   },
   cli: {
     tests: e2e("cli/"),
-    sources: src("cli/", "launcher/", "migration/", "gateway/", "node/recovery/", "sdk/bullmq/"),
+    sources: src(
+      "cli/",
+      "tooling/",
+      "launcher/",
+      "migration/",
+      "gateway/",
+      "node/recovery/",
+      "sdk/bullmq/",
+    ),
   },
   install: {
     tests: e2e("install/"),
