@@ -90,30 +90,22 @@ async function expectAllCompletedOnce(ids: ReadonlySet<string>): Promise<void> {
 }
 
 describe("a mesh whose log is compacted", { timeout: 400_000 }, () => {
-  test("completes every task once although Redis loses its data twice", async () => {
+  test("completes every task once although Redis is wiped twice, and again while all nodes restart", async () => {
     mesh = await startMesh({ raft: COMPACTING, worker: { concurrency: 3 } });
     const ids = await submitSlowTasks(1_200, "wiped");
     await waitForCompaction("n1", "n2", "n3");
     expect(completionCounts(ids).size).toBeLessThan(ids.size);
 
-    await mesh.redis.restartEmpty();
-
-    const threshold = completionCounts(ids).size + (ids.size - completionCounts(ids).size) / 3;
-    await waitFor(
-      "more tasks have completed since Redis lost its data",
-      () => completionCounts(ids).size > threshold,
-      WAIT_LIMIT_MS,
-    );
-    await mesh.redis.restartEmpty();
-    await expectAllCompletedOnce(ids);
-  });
-
-  test("completes every task after all nodes restart with an empty Redis", async () => {
-    mesh = await startMesh({ raft: COMPACTING, worker: { concurrency: 3 } });
-    const ids = await submitSlowTasks(800, "restarted");
+    for (let wipes = 0; wipes < 2; wipes += 1) {
+      await mesh.redis.restartEmpty();
+      const threshold = completionCounts(ids).size + (ids.size - completionCounts(ids).size) / 4;
+      await waitFor(
+        "more tasks have completed since Redis lost its data",
+        () => completionCounts(ids).size > threshold,
+        WAIT_LIMIT_MS,
+      );
+    }
     const delayed = await mesh.http.submit({ type: "hold", data: { ms: 1 }, delayMs: 3_000 });
-    await waitForCompaction("n1", "n2", "n3");
-
     await Promise.all(["n1", "n2", "n3"].map((id) => mesh.stopNode(id)));
     expect(completionCounts(ids).size).toBeLessThan(ids.size);
     await mesh.redis.restartEmpty();

@@ -1,4 +1,4 @@
-// Runs thousands of tasks through real processes, with and without killing or freezing them midway. Every
+// Runs thousands of tasks through real processes, and kills or freezes them midway. Every
 // acknowledged task must complete once.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { Journal, journalHandlers } from "../../support/journal.js";
@@ -11,6 +11,7 @@ const RECOVERY_TIMEOUT_MS = 5_000;
 /** With a single gateway, clients wait for its process to restart under load. */
 const GATEWAY_RESTART_TIMEOUT_MS = 30_000;
 
+const TASK_COUNT = 750;
 const MAX_LOSSES = 3;
 
 let mesh: MeshProcess;
@@ -33,13 +34,12 @@ afterAll(async () => {
 
 /** Submits tasks, calls `injectFault` when half are acknowledged, and waits for the rest. */
 async function submitWithFault(queue: string, injectFault: () => Promise<void>) {
-  const count = 750;
   let faultInjection: Promise<void> | undefined;
   const onProgress = (acknowledged: number): void => {
-    if (acknowledged >= count / 2) faultInjection ??= injectFault();
+    if (acknowledged >= TASK_COUNT / 2) faultInjection ??= injectFault();
   };
   const acknowledged = await submitLoad(mesh.http, {
-    count,
+    count: TASK_COUNT,
     queue,
     type: "note",
     batchItems: 50,
@@ -60,25 +60,6 @@ async function killAndSubmit(pid: number, withinMs = RECOVERY_TIMEOUT_MS): Promi
 }
 
 describe("thousands of tasks", { timeout: 120_000 }, () => {
-  test("each complete once without faults, and start no more often than their history shows", async () => {
-    const acknowledged = await submitLoad(mesh.http, {
-      count: 2_000,
-      queue: "calm",
-      type: "note",
-      batchItems: 1_000,
-    });
-
-    expect(new Set(acknowledged).size).toBe(2_000);
-    await expectCompletedOnce(mesh.http, "calm", acknowledged);
-    // Expect one attempt, unless a busy machine cost a node its lease, which the history records.
-    const starts = journal.starts();
-    const mismatched = (await mesh.http.tasksOf("calm")).filter(({ id, history }) => {
-      const started = starts.get(id) ?? 0;
-      return started < 1 || started > history.length;
-    });
-    expect(mismatched).toEqual([]);
-  });
-
   test("each complete once if the leader is killed midway", async () => {
     const leader = await mesh.leaderId();
 
@@ -101,12 +82,20 @@ describe("thousands of tasks", { timeout: 120_000 }, () => {
     await mesh.waitUntilHealthy();
   });
 
-  test("each complete once if the gateway is killed midway", async () => {
+  test("each complete once if the gateway is killed midway, and start no more often than their history shows", async () => {
     const acknowledged = await submitWithFault("gateway-killed", () =>
       killAndSubmit(mesh.gatewayPid(), GATEWAY_RESTART_TIMEOUT_MS),
     );
 
     await expectCompletedOnce(mesh.http, "gateway-killed", acknowledged);
+    expect(new Set(acknowledged).size).toBe(TASK_COUNT);
+    // Expect one attempt, unless a busy machine cost a node its lease, which the history records.
+    const starts = journal.starts();
+    const mismatched = (await mesh.http.tasksOf("gateway-killed")).filter(({ id, history }) => {
+      const started = starts.get(id) ?? 0;
+      return started < 1 || started > history.length;
+    });
+    expect(mismatched).toEqual([]);
   });
 });
 

@@ -1,7 +1,6 @@
 // Tests Redis faults under load. The mesh must report why it is degraded, keep accepting and running tasks, and
 // recover automatically without losing or repeating any.
 import { afterAll, expect } from "vitest";
-import { submitLoad } from "../../../support/mesh-load.js";
 import { meshTests } from "../../../support/mesh-tests.js";
 import { RedisProxy } from "../../../support/redis-proxy.js";
 import { RedisServer, SLOW_LOADING } from "../../../support/redis-server.js";
@@ -92,7 +91,7 @@ meshTest("Redis is frozen", (mesh) =>
 );
 
 meshTest("Redis is killed, restarts and takes time to load its data", async (mesh) => {
-  await submitLoad(mesh.http, { count: 1_500, queue: "loading", type: "process" });
+  await mesh.redis.withClient((client) => client.call("DEBUG", "POPULATE", 2_000, "ballast"));
   await mesh.redis.compact();
   await expectRecoveryFrom(mesh, {
     inject: (redis) => redis.restart(SLOW_LOADING),
