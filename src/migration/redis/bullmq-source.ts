@@ -2,6 +2,7 @@
 import { createHash } from "node:crypto";
 import type { ChainableCommander, Redis } from "ioredis";
 import { SCORE_UNITS_PER_MS } from "./redis-format.js";
+import { runScript } from "./redis-scripts.js";
 
 /** The key that holds the job IDs of each state. */
 const STATE_KEYS = {
@@ -59,57 +60,6 @@ export interface Removal {
   readonly job: BullJob | undefined;
   readonly scheduler?: BullScheduler;
 }
-
-/**
- * Applies each removal only if Redis still holds exactly what was read: the application may be running.
- * KEYS[1] is the queue's key prefix. Returns the number of removals that were skipped.
- */
-const REMOVE_UNCHANGED = `
-local prefix = KEYS[1]
-
-local function unchanged(key, index, seen)
-  if seen.score and tonumber(redis.call("ZSCORE", index, seen.id)) ~= seen.score then return false end
-  if redis.call("HLEN", key) ~= #seen.digests then return false end
-  for _, digest in ipairs(seen.digests) do
-    local value = redis.call("HGET", key, digest[1])
-    if not value or redis.sha1hex(value) ~= digest[2] then return false end
-  end
-  return true
-end
-
-local function removeJob(job)
-  local key, index = prefix .. job.id, prefix .. job.index
-  if not unchanged(key, index, job) then return false end
-  if redis.call("LLEN", key .. ":logs") ~= job.logLines then return false end
-  if redis.call("EXISTS", unpack(job.childKeys)) > 0 then return false end
-  -- The oldest jobs are removed first, and they are at the tail of a list.
-  local removed = job.score and redis.call("ZREM", index, job.id) or redis.call("LREM", index, -1, job.id)
-  if removed == 0 then return false end
-  -- A stale deduplication key would make BullMQ discard new jobs.
-  local deduplication = redis.call("HGET", key, "deid")
-  if deduplication and redis.call("GET", prefix .. "de:" .. deduplication) == job.id then
-    redis.call("DEL", prefix .. "de:" .. deduplication)
-  end
-  redis.call("DEL", key, key .. ":logs")
-  return true
-end
-
-local function remove(job, scheduler)
-  if not scheduler then return removeJob(job) end
-  local key, index = prefix .. "repeat:" .. scheduler.id, prefix .. "repeat"
-  if not unchanged(key, index, scheduler) then return false end
-  if job and not removeJob(job) then return false end
-  redis.call("ZREM", index, scheduler.id)
-  redis.call("DEL", key)
-  return true
-end
-
-local skipped = 0
-for _, removal in ipairs(cjson.decode(ARGV[1])) do
-  if not remove(removal.job, removal.scheduler) then skipped = skipped + 1 end
-end
-return skipped
-`;
 
 export class BullQueue {
   readonly #redis: Redis;
@@ -235,11 +185,10 @@ export class BullQueue {
     const expected = removals.map(({ job, scheduler }) => ({
       job: job && {
         id: job.id,
-        index: STATE_KEYS[job.state],
+        list: STATE_KEYS[job.state],
         score: job.score,
         digests: digestsOf(job.fields),
         logLines: job.logLines,
-        childKeys: this.#childKeys(job.id),
       },
       scheduler: scheduler && {
         id: scheduler.id,
@@ -247,9 +196,8 @@ export class BullQueue {
         digests: digestsOf(scheduler.fields),
       },
     }));
-    return Number(
-      await this.#redis.eval(REMOVE_UNCHANGED, 1, this.#key(""), JSON.stringify(expected)),
-    );
+    const args = { queue: this.source, items: expected };
+    return Number(await runScript(this.#redis, "drain.lua", args));
   }
 
   /** Reads the jobs in one pipeline, and omits those that no longer exist. */
@@ -333,8 +281,8 @@ export async function repliesOf(pipeline: ChainableCommander): Promise<readonly 
 }
 
 /** SHA-1 is the only digest that Redis scripts can compute. */
-function digestsOf(hash: Hash): readonly (readonly [string, string])[] {
-  return Object.entries(hash).map(([field, value]) => [
+function digestsOf(hash: Hash): readonly string[] {
+  return Object.entries(hash).flatMap(([field, value]) => [
     field,
     createHash("sha1").update(value).digest("hex"),
   ]);

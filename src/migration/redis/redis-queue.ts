@@ -14,19 +14,15 @@ import {
 } from "../model/records.js";
 import { type Dialect, type StoredItem, storedItemOf } from "./redis-format.js";
 import {
-  DELETE_IF_EQUAL,
   EARLY_FIELD,
-  FREEZE,
   type Freeze,
   HELD,
-  HOLD,
+  isSortedSet,
+  type List,
   LISTS,
-  READ_SCHEDULERS,
-  RESUME,
-  SETTLE,
-  TAKE,
+  MAX_RUNNING_FLOW_JOBS,
+  runScript,
   TRANSIT,
-  WRITE,
 } from "./redis-scripts.js";
 
 const BATCH_ITEMS = 1_000;
@@ -35,7 +31,6 @@ const BATCH_BYTES = 1_048_576;
 /** BullMQ's default. */
 const MAX_EVENTS = 10_000;
 
-type List = (typeof LISTS)[number];
 type StoredSchedulerItem = StoredItem & { readonly scheduler: { readonly id: string } };
 
 /** Items that have left BullMQ's keys, and that a journal holds until they are settled. */
@@ -62,7 +57,7 @@ export class RedisQueue {
   /** Includes the jobs that an interrupted import has frozen. */
   async counts(): Promise<Counts> {
     const size = async (list: List): Promise<number> => {
-      const command = list === "wait" || list === "paused" ? "llen" : "zcard";
+      const command = isSortedSet(list) ? "zcard" : "llen";
       const keys = [list, TRANSIT + list].map((name) => this.#redis[command](this.#key(name)));
       return (await Promise.all(keys)).reduce((sum, count) => sum + count);
     };
@@ -96,7 +91,7 @@ export class RedisQueue {
 
   /** Keeps BullMQ's workers from fetching jobs, without pausing the queue in the mesh. An export undoes it. */
   async hold(): Promise<void> {
-    await this.#run(HOLD, this.key);
+    await this.#run("hold.lua");
   }
 
   async isHeld(): Promise<boolean> {
@@ -137,29 +132,27 @@ export class RedisQueue {
 
   /** Reads each scheduler, with the fields of its next job. */
   async schedulers(): Promise<StoredSchedulerItem[]> {
-    const items = (await this.#run(READ_SCHEDULERS, this.key)) as string[];
+    const items = (await this.#run("read-schedulers.lua")) as string[];
     return items.map((json) => JSON.parse(json) as StoredSchedulerItem);
   }
 
   /**
-   * @param queueKeys all queues of this slot
+   * @param queues all queues of this slot
    * @param keepingSchedulers the queues whose schedulers stay
    */
-  freeze(queueKeys: readonly string[], keepingSchedulers: readonly string[]): Promise<Freeze> {
-    const args = [queueKeys, keepingSchedulers].map((keys) => JSON.stringify(keys));
-    return this.#run(FREEZE, ...args) as Promise<Freeze>;
+  freeze(queues: readonly string[], keepingSchedulers: readonly string[]): Promise<Freeze> {
+    const args = { queues, keepingSchedulers, maxFlowJobs: MAX_RUNNING_FLOW_JOBS };
+    return this.#run("freeze.lua", args) as Promise<Freeze>;
   }
 
   async hasFrozen(): Promise<boolean> {
     return (await this.#redis.exists(LISTS.map((list) => this.#key(TRANSIT + list)))) > 0;
   }
 
-  /** @param queueKeys the queues whose jobs may move along as parents */
-  async take(list: List, queueKeys: readonly string[]): Promise<Batch | undefined> {
-    const limits = [BATCH_ITEMS, BATCH_BYTES].map(String);
-    return batchOf(
-      await this.#run(TAKE, JSON.stringify(queueKeys), this.key, list, randomUUID(), ...limits),
-    );
+  /** @param queues the queues whose jobs may move along as parents */
+  async take(list: List, queues: readonly string[]): Promise<Batch | undefined> {
+    const limits = { maxItems: BATCH_ITEMS, maxBytes: BATCH_BYTES };
+    return batchOf(await this.#run("take.lua", { queues, list, batchId: randomUUID(), ...limits }));
   }
 
   /** The oldest batch that was taken and not settled. */
@@ -172,9 +165,9 @@ export class RedisQueue {
     const links = items.flatMap((item) =>
       item.job?.blocks === undefined || staying.has(item)
         ? []
-        : [[item.job.blocks, `${item.queueKey}:${item.job.id}`]],
+        : [{ parent: item.job.blocks, child: `${item.queueKey}:${item.job.id}` }],
     );
-    await this.#run(SETTLE, this.key, id, JSON.stringify([...staying]), JSON.stringify(links));
+    await this.#run("settle.lua", { batchId: id, staying: [...staying], links });
   }
 
   /** Returns those of the deduplication IDs that have a TTL and no job, since a job moves with its own. */
@@ -192,11 +185,7 @@ export class RedisQueue {
   }
 
   async deleteClaims(claims: readonly LooseClaim[]): Promise<void> {
-    await Promise.all(
-      claims.map(({ id, jobId }) =>
-        this.#redis.eval(DELETE_IF_EQUAL, 1, this.#key(`de:${id}`), jobId),
-      ),
-    );
+    if (claims.length > 0) await this.#run("delete-claims.lua", { claims });
   }
 
   // Export
@@ -241,11 +230,7 @@ export class RedisQueue {
   /** Skips the jobs and schedulers that exist. */
   async write(items: readonly Item[], dialect: Dialect): Promise<void> {
     if (items.length === 0) return;
-    const stored = items.map((item) => storedItemOf(item, dialect));
-    // Redis cannot decode the escape of an unpaired surrogate.
-    const wellFormed = (_: string, value: unknown): unknown =>
-      typeof value === "string" ? value.toWellFormed() : value;
-    await this.#run(WRITE, JSON.stringify(stored, wellFormed));
+    await this.#run("write.lua", { items: items.map((item) => storedItemOf(item, dialect)) });
   }
 
   async writeClaims(claims: readonly LooseClaim[]): Promise<void> {
@@ -270,11 +255,11 @@ export class RedisQueue {
       for (const minute of minutes) transaction.rpush(`${key}:data`, minute);
     }
     await repliesOf(transaction);
-    if (paused === undefined) await this.#run(RESUME, this.key);
+    if (paused === undefined) await this.#run("resume.lua");
   }
 
-  #run(script: string, ...args: string[]): Promise<unknown> {
-    return this.#redis.eval(script, 1, this.#key("meta"), ...args);
+  #run(file: string, args: object = {}): Promise<unknown> {
+    return runScript(this.#redis, file, { ...args, queue: this.key });
   }
 
   #key(name: string): string {

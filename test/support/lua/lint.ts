@@ -11,6 +11,7 @@ import { assembleScript, expandMacros } from "../../../src/queue/redis/script.js
 export type LuaFiles = ReadonlyMap<string, string>;
 
 export const QUEUE_SCRIPTS = "src/queue/redis/scripts";
+const ASSEMBLED_FOLDERS = [QUEUE_SCRIPTS, "src/migration/redis/scripts"];
 
 /** Arguments, replies of Redis commands and plain lists. Any other array needs a layout to be indexed. */
 const PLAIN_LISTS = new Set(
@@ -62,14 +63,14 @@ export function conventionProblems(files: LuaFiles): string[] {
  */
 export function luacheckProblems(files: LuaFiles): string[] {
   const units = new Map<string, string>();
-  const read = (file: string): string => files.get(`${QUEUE_SCRIPTS}/${file}`) ?? "";
   for (const [path, text] of files) {
     const code = path.startsWith(QUEUE_SCRIPTS) ? expandMacros(text) : text;
     units.set(path, asModule(code));
-    if (dirname(path) !== QUEUE_SCRIPTS) continue;
+    if (!ASSEMBLED_FOLDERS.includes(dirname(path))) continue;
+    const read = (file: string): string => files.get(`${dirname(path)}/${file}`) ?? "";
     // Undefined globals (11x) and locals that are declared twice in one scope (411).
     units.set(
-      `assembled/${basename(path)}`,
+      `assembled/${path}`,
       `-- luacheck: only 11. 411\n${assembleScript(basename(path), read)}`,
     );
   }
