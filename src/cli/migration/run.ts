@@ -8,7 +8,7 @@ import { requireComplete, Tally } from "../../migration/all-queues/report.js";
 import { requireCapacity, survey } from "../../migration/all-queues/survey.js";
 import type { MeshAccess } from "../../migration/mesh/mesh-access.js";
 import { type ImportOptions, importQueue } from "../../migration/one-queue/importer.js";
-import { REDIS_TIMEOUT_MS } from "../../migration/redis/bullmq-redis.js";
+import { REDIS_TIMEOUT_MS } from "../../migration/redis/redis-catalog.js";
 import { describeEndpoint } from "../../platform/redis/endpoint.js";
 import { inspectRedis } from "../../platform/redis/inspection.js";
 import { ExitError, usageError } from "../../tooling/exit.js";

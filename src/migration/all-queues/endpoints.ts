@@ -6,11 +6,9 @@ import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
 import type { Session } from "../../sdk/bullmq/session.js";
 import { ExitError, exitLineOf, messageOf } from "../../tooling/exit.js";
 import { backendSession, type MeshAccess } from "../mesh/mesh-access.js";
-import { clusterErrorHint } from "../redis/bullmq-redis.js";
-import { countWorkers } from "../redis/bullmq-source.js";
 import type { QueuePair } from "./batch-mover.js";
 import { countsOf } from "../mesh/mesh-reader.js";
-import { RedisCatalog } from "../redis/redis-catalog.js";
+import { clusterErrorHint, RedisCatalog } from "../redis/redis-catalog.js";
 import type { QueueCounts } from "./report.js";
 
 /** Outlasts an election on a busy mesh. */
@@ -72,12 +70,6 @@ export class Endpoints {
     const { workers } = await this.session.call("listWorkers", {});
     const live = workers.filter(({ state }) => state !== WorkerState.LOST);
     return ({ taskType }) => live.filter(({ types }) => types.includes(taskType)).length;
-  }
-
-  /** Like `meshWorkers`, for the workers that are connected to Redis. */
-  async redisWorkers(): Promise<(queue: MeshQueue) => number> {
-    const lists = await this.catalog.clientLists();
-    return ({ prefix, name }) => countWorkers(lists, prefix, name);
   }
 
   async open(key: string): Promise<QueuePair> {

@@ -111,7 +111,7 @@ export class Exporter {
   async #requireStopped(pairs: readonly QueuePair[]): Promise<void> {
     const [countMeshWorkers, countRedisWorkers] = await Promise.all([
       this.#endpoints.meshWorkers(),
-      this.#endpoints.redisWorkers(),
+      this.#endpoints.catalog.workers(),
     ]);
     for (const { mesh } of pairs) {
       const counts = { "the mesh": countMeshWorkers(mesh), Redis: countRedisWorkers(mesh) };

@@ -42,7 +42,7 @@ export class SchedulerHandover {
     if (waiting.length === 0) return [];
     const [inMesh, inRedis] = await Promise.all([
       this.#endpoints.meshWorkers(),
-      this.#endpoints.redisWorkers(),
+      this.#endpoints.catalog.workers(),
     ]);
     return waiting
       .filter(({ mesh }) => inMesh(mesh) === 0 && inRedis(mesh) > 0)

@@ -10,6 +10,7 @@ import type {
   VariableRef,
 } from "../../gen/mesh/v1/transaction.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
+import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
 import {
   atEnd,
@@ -155,11 +156,10 @@ function jobChangesOf(queue: MeshQueue, record: JobRecord): Change[] {
   const parentage = parent && parentageOf(queue, job.id, parent);
   // A failed child that its parent no longer waits for is attached, because a retry may make it wait again.
   const isAttached = blocksParent || (state === "failed" && Boolean(parentage?.onFailure));
-  // BullMQ can put a job that has a priority on the wait list, such as one that has stalled.
   const { ref, submit } = draftOf(
     queue,
     job,
-    state === "waiting" ? 0 : job.priority,
+    rankOf(queue, record),
     isAttached ? parentage : undefined,
   );
   let changes = [submit(placementOf(queue, record)), ...writeChanges(ref, laterChangesOf(record))];
@@ -171,35 +171,51 @@ function jobChangesOf(queue: MeshQueue, record: JobRecord): Change[] {
       ),
     );
   if (children !== undefined) changes = changes.concat(outcomesOf(ref, children));
-  if (claim === undefined) return changes;
+  changes.push(...claimOf(queue, record, ref));
+  if (claim === undefined || follower === undefined) return changes;
 
   const own = new Claim(queue, job.deduplicationId ?? "");
-  const ttlMs = claim.ttlMs === undefined ? undefined : Math.max(1, claim.ttlMs);
-  changes.push(when([not(isSet(own.variable))], own.link(ref, ttlMs)));
-  if (follower === undefined) return changes;
   const followed = parentOf(queue, follower);
   const next = draftOf(
     queue,
     follower,
-    follower.priority,
+    queue.session.rankOf(follower.priority),
     followed && parentageOf(queue, follower.id, followed),
   );
   return [...changes, when([isSet(own.variable, { linksTo: job.id })], ...own.parkFollower(next))];
 }
 
+/** Gives the job its deduplication ID, unless another job in the mesh holds it. */
+export function claimOf(queue: MeshQueue, { job, claim }: JobRecord, ref: TaskRef): Change[] {
+  if (claim === undefined) return [];
+  const own = new Claim(queue, job.deduplicationId ?? "");
+  const ttlMs = claim.ttlMs === undefined ? undefined : Math.max(1, claim.ttlMs);
+  return [when([not(isSet(own.variable))], own.link(ref, ttlMs))];
+}
+
 function draftOf(
   queue: MeshQueue,
   job: JobJson,
-  priority: number | undefined,
+  rank: number,
   parentage: Parentage | undefined,
 ): Pick<Draft, "envelope" | "ref" | "submit"> {
   checkOptions(job.opts);
+  const envelope: Envelope = { v: ENVELOPE_VERSION, ...envelopeOf(queue, job) };
+  const request = requestOf(queue, job, envelope);
+  const submit = (placement: Placement | undefined): Change => {
+    const task = { $case: "request", value: request } as const;
+    const value = { task, numbered: false, externalId: job.id, rank, placement, parentage };
+    return { kind: { $case: "submit", value } };
+  };
+  return { envelope, ref: queue.taskRef(request.id), submit };
+}
+
+export function envelopeOf(queue: MeshQueue, job: JobJson): Envelope {
   const { id, name, opts, timestamp, processedOn, processedBy, failedReason, stacktrace } = job;
   const { attemptsMade: made, attemptsStarted: started, stalledCounter } = job;
   const hasRun = [processedOn, failedReason, stacktrace, made, started].some(Boolean);
   const imported = { processedOn, processedBy, stalls: stalledCounter || undefined };
-  const envelope: Envelope = {
-    v: ENVELOPE_VERSION,
+  return {
     id,
     name,
     opts,
@@ -208,22 +224,17 @@ function draftOf(
     scheduler: job.repeatJobKey,
     attempts: hasRun ? { made, started, fence: 0, failedReason, stacktrace, imported } : undefined,
   };
-  const numberedId = queue.taskIds.taskIdOf(id);
-  const taskId = numberedId ?? newTaskId();
-  const request = submissionOf(
-    queue.meshName,
-    taskId,
-    envelope,
-    job.data,
-    numberedId === undefined,
-  );
-  const rank = queue.session.rankOf(priority);
-  const submit = (placement: Placement | undefined): Change => {
-    const task = { $case: "request", value: request } as const;
-    const value = { task, numbered: false, externalId: id, rank, placement, parentage };
-    return { kind: { $case: "submit", value } };
-  };
-  return { envelope, ref: queue.taskRef(taskId), submit };
+}
+
+export function requestOf(queue: MeshQueue, job: JobJson, envelope: Envelope): SubmitTaskRequest {
+  const numberedId = queue.taskIds.taskIdOf(job.id);
+  const isKeyed = numberedId === undefined;
+  return submissionOf(queue.meshName, numberedId ?? newTaskId(), envelope, job.data, isKeyed);
+}
+
+export function rankOf(queue: MeshQueue, { state, job }: JobRecord): number {
+  // BullMQ can put a job that has a priority on the wait list, such as one that has stalled.
+  return queue.session.rankOf(state === "waiting" ? 0 : job.priority);
 }
 
 function parentOf(queue: MeshQueue, { parent }: JobJson): Parent | undefined {
@@ -274,7 +285,7 @@ function finishedPlacementOf(
 }
 
 /** BullMQ changes these in the job's hash, and leaves its options as they were. */
-function laterChangesOf({ job, state }: JobRecord): JobChanges {
+export function laterChangesOf({ job, state }: JobRecord): JobChanges {
   const { opts, progress, delay = 0, priority = 0, deferredFailure } = job;
   const usesDelay = state === "delayed" || state === "waiting-children";
   return {

@@ -52,16 +52,24 @@ export async function beginImport(
   return (await queue.read<Settings>(queue.variable(IMPORTED_KEY)))?.value;
 }
 
-/**
- * Applies only what has changed in Redis, so that a later import does not undo a change in the mesh. The first import
- * keeps the limits that the mesh already has.
- */
+/** Applies only what has changed in Redis, so that a later import does not undo a change in the mesh. */
 export async function importSettings(
   queue: MeshQueue,
   settings: Settings,
   before: Settings | undefined,
 ): Promise<void> {
   if (isDeepStrictEqual(settings, before)) return;
+  await importLimits(queue, settings, before);
+  if (settings.paused !== before?.paused) await setPaused(queue, settings.paused !== undefined);
+  await queue.transact([writeJson(queue.variable(IMPORTED_KEY), settings)]);
+}
+
+/** Without `before`, keeps the limits that the mesh already has. */
+export async function importLimits(
+  queue: MeshQueue,
+  settings: Settings,
+  before?: Settings,
+): Promise<void> {
   const current = await readMeta(queue);
   const changed = LIMIT_FIELDS.filter(
     (fields) =>
@@ -72,8 +80,6 @@ export async function importSettings(
     queue,
     Object.fromEntries(changed.flat().map((field) => [field, settings[field]])),
   );
-  if (settings.paused !== before?.paused) await setPaused(queue, settings.paused !== undefined);
-  await queue.transact([writeJson(queue.variable(IMPORTED_KEY), settings)]);
 }
 
 export async function importClaims(queue: MeshQueue, claims: readonly LooseClaim[]): Promise<void> {

@@ -1,113 +1,103 @@
-// Imports jobs, job schedulers and deduplication IDs for the BullMQ backend, through that backend's modules.
+// Imports jobs, job schedulers and deduplication IDs for the BullMQ backend. The originals may stay in Redis, so each
+// job needs an idempotency key, which a transaction cannot carry. It is therefore submitted first and listed afterwards.
 import { isDeepStrictEqual } from "node:util";
+import { tryParse } from "../../contract/jobs.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
-import { claimFor } from "../../sdk/bullmq/adoption.js";
-import { edit, hasRevision, isSet, not, when, writeJson, write } from "../../sdk/bullmq/changes.js";
-import { Claim } from "../../sdk/bullmq/deduplication.js";
-import {
-  checkedDelay,
-  decodeEnvelope,
-  submissionOf,
-  writeChanges,
-} from "../../sdk/bullmq/job-format.js";
+import { edit, hasRevision, isSet, not, when, writeJson } from "../../sdk/bullmq/changes.js";
+import { checkedDelay, decodeEnvelope, writeChanges } from "../../sdk/bullmq/job-format.js";
 import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
-import { readMeta, writeMeta } from "../../sdk/bullmq/queue-settings.js";
-import { findScheduler, schedulerVariable } from "../../sdk/bullmq/schedulers.js";
+import { findScheduler, iterationId, schedulerVariable } from "../../sdk/bullmq/schedulers.js";
 import { hasCode } from "../../sdk/bullmq/session.js";
-import { payloadText } from "../../wire/payload.js";
-import { type BackendJob, backendJobOf, backendSchedulerOf } from "./backend-format.js";
-import { importKeyOf, type LeftBehind, leftBehind, rejectAsLossy } from "./bullmq-job.js";
-import type { BullJob, BullQueue, BullScheduler, Deduplication } from "../redis/bullmq-source.js";
-import { TASK_REMOVED_REASON, PAYLOAD_HIDDEN_REASON } from "./destination.js";
-import type { ImportedScheduler, Outcome, Target } from "./target.js";
 import { messageOf } from "../../tooling/exit.js";
-import { RESERVED_KEY } from "../mesh/job-numbers.js";
-import { COUNTER_KEY } from "../../sdk/bullmq/names.js";
+import { payloadText } from "../../wire/payload.js";
+import { type NumberRange, reserveRanges } from "../mesh/job-numbers.js";
+import type { MeshAccess } from "../mesh/mesh-access.js";
+import { claimOf, envelopeOf, laterChangesOf, rankOf, requestOf } from "../mesh/mesh-format.js";
+import { importClaims, importLimits } from "../mesh/mesh-settings.js";
+import { isInvalid } from "../mesh/mesh-writer.js";
+import type { RedisCatalog } from "../redis/redis-catalog.js";
+import { hashOf, schedulerOf, type StoredScheduler } from "../redis/redis-format.js";
+import type { RedisQueue } from "../redis/redis-queue.js";
+import {
+  type BullJob,
+  importKeyOf,
+  type LeftBehind,
+  leftBehind,
+  type Outcome,
+  PAYLOAD_HIDDEN_REASON,
+  rejectAsLossy,
+  rejectIfChanged,
+  type SchedulerOutcome,
+  type Target,
+  TASK_REMOVED_REASON,
+} from "./target.js";
 
-/** The fields of BullMQ's global concurrency and of its global rate limit. */
-const LIMIT_FIELDS = [["concurrency"], ["max", "duration"]] as const;
 const ID_TAKEN = "its ID belongs to another job in the mesh; let BullMQ finish it";
 const NUMBER_TAKEN =
   "the backend has already reserved its ID for new jobs in the mesh; let BullMQ finish it";
+const RECREATE_HINT = "recreate it with upsertJobScheduler";
 
-const newTaskId = createTaskIdGenerator();
-
-interface Settings {
+interface Settings extends MeshAccess {
+  readonly catalog: RedisCatalog;
+  readonly source: RedisQueue;
   readonly allowLosses: boolean;
-  readonly dryRun: { readonly maxDataBytes: number } | undefined;
-}
-
-interface CheckedJob extends BackendJob {
-  readonly runAtMs: number | undefined;
-  readonly isNumbered: boolean;
-  readonly rank: number;
+  readonly dryRun?: boolean;
 }
 
 export class BackendTarget implements Target {
-  readonly #source: BullQueue;
   readonly #queue: MeshQueue;
   readonly #settings: Settings;
   readonly close: () => Promise<void>;
   #reservedRanges: readonly NumberRange[] = [];
-  #deduplications: ReadonlyMap<string, Deduplication> = new Map();
 
-  constructor(source: BullQueue, queue: MeshQueue, settings: Settings) {
-    this.#source = source;
+  constructor(queue: MeshQueue, settings: Settings) {
     this.#queue = queue;
     this.#settings = settings;
     this.close = queue.session.acquire();
   }
 
   async prepare(jobIds: ReadonlySet<string>): Promise<void> {
-    const source = this.#source;
     const queue = this.#queue;
-    const isDryRun = this.#settings.dryRun !== undefined;
+    const { catalog, source, dryRun = false } = this.#settings;
+    const { settings, lastJobNumber } = await source.readSettings();
     // The numbers of finished jobs are reserved too, because the application may have stored them.
-    let last = await source.lastJobNumber();
+    let last = lastJobNumber;
     for (const id of jobIds) if (this.#isNumericId(id)) last = Math.max(last, Number(id));
-    this.#reservedRanges = await reserveNumbers(queue, last, isDryRun);
-    if (isDryRun) return;
+    this.#reservedRanges = await reserveRanges(queue, last, dryRun);
+    if (dryRun) return;
     queue.recordName();
-
-    const [sourceMeta, current] = await Promise.all([source.meta(), readMeta(queue)]);
-    const limits = LIMIT_FIELDS.filter(
-      ([field]) => field in sourceMeta && !(field in current),
-    ).flat();
-    await writeMeta(queue, Object.fromEntries(limits.map((field) => [field, sourceMeta[field]])));
-
-    this.#deduplications = await source.deduplications();
-    // An ID with a TTL outlasts its job.
-    const orphans = [...this.#deduplications].filter(
-      ([, { jobId, expiresAtMs }]) => expiresAtMs !== undefined && !jobIds.has(jobId),
-    );
-    await Promise.all(
-      orphans.map(([id, deduplication]) =>
-        this.#claimDeduplicationId(id, deduplication, undefined),
-      ),
-    );
+    await importLimits(queue, settings);
+    for await (const [, ids] of catalog.deduplicationIds([source]))
+      await importClaims(queue, await source.looseClaims(ids, (jobId) => jobIds.has(jobId)));
   }
 
   async importJobs(jobs: readonly BullJob[]): Promise<ReadonlyMap<BullJob, Outcome>> {
-    const checked = jobs.map((job) => [job, this.#check(job)] as const);
-    const outcomes = checked.map(
-      async ([original, job]) =>
-        [original, job.kind === "left" ? job : await this.#import(job)] as const,
+    const outcomes = jobs.map(
+      async (job) => [job, this.#check(job) ?? (await this.#import(job))] as const,
     );
     return new Map(await Promise.all(outcomes));
   }
 
-  async importScheduler(original: BullScheduler): Promise<ImportedScheduler | LeftBehind> {
+  async importScheduler(stored: StoredScheduler, next?: BullJob): Promise<SchedulerOutcome> {
     const queue = this.#queue;
-    const scheduler = backendSchedulerOf(original);
-    if (scheduler.kind === "left") return scheduler;
-    const job = this.#check(scheduler.nextJob);
-    if (job.kind === "left") return leftBehind(`next job: ${job.reason}`);
-    const { value } = scheduler;
+    const { ic, opts } = hashOf(stored.hash);
+    if (ic === undefined)
+      return leftBehind(`BullMQ 6 does not run repeatable jobs; ${RECREATE_HINT}`);
+    // The backend advances a scheduler when the job with this ID starts.
+    if (next?.job.id !== iterationId(stored.id, Number(stored.nextMs)))
+      return leftBehind(`it has no next job; unless it has finished, ${RECREATE_HINT}`);
+    if (opts && tryParse(opts) === undefined) return leftBehind("opts is not valid JSON");
+    // A rerun compares this with the stored copy, which has no `lastAtMs`.
+    const { lastAtMs: _, ...value } = schedulerOf(stored, next);
+    if (value.nextAtMs !== Number(stored.nextMs))
+      return leftBehind(`its offset is stored in an earlier format; ${RECREATE_HINT}`);
+    const rejection = this.#check(next);
+    if (rejection !== undefined) return leftBehind(`next job: ${rejection.reason}`);
+
     const variable = schedulerVariable(queue, value.id);
     // Write the scheduler first: a job that started without it would not add its successor.
     const isWritten =
-      this.#settings.dryRun === undefined &&
+      this.#settings.dryRun !== true &&
       (await queue.transact([writeJson(variable, value)], { conditions: [not(isSet(variable))] }))
         .applied;
     const current = await findScheduler(queue, value.id);
@@ -115,7 +105,7 @@ export class BackendTarget implements Target {
       return leftBehind(
         "the mesh already has a scheduler with this ID; remove the one you do not need",
       );
-    const nextJob = await this.#import(job);
+    const nextJob = await this.#import(next);
     if (nextJob.kind === "imported") return { ...nextJob, nextJob };
     if (isWritten)
       await queue.transact([writeJson(variable, undefined)], {
@@ -129,173 +119,95 @@ export class BackendTarget implements Target {
   }
 
   /** Applies the checks that need no call to the mesh. */
-  #check(original: BullJob): CheckedJob | LeftBehind {
-    const job = backendJobOf(original);
-    if (job.kind === "left") return job;
-    const { id, opts } = job.envelope;
-    if (job.losses.length > 0 && !this.#settings.allowLosses) return rejectAsLossy(job.losses);
-    const isNumbered = this.#isNumericId(id);
-    if (
-      isNumbered &&
-      !this.#reservedRanges.some(({ first, last }) => Number(id) >= first && Number(id) <= last)
-    )
-      return leftBehind(NUMBER_TAKEN);
-    const { runAtMs, state } = original;
-    // BullMQ can put a job that has a priority on the wait list, such as one that has stalled.
-    const isOnWaitList = state === "waiting" || state === "paused";
+  #check(record: BullJob): LeftBehind | undefined {
+    const { job, stored, dueAtMs = 0 } = record;
+    if (tryParse(job.data) === undefined) return leftBehind("data is not valid JSON");
+    if (stored.logLines > 0 && !this.#settings.allowLosses) return rejectAsLossy(["logs"]);
+    const id = Number(job.id);
+    const isReserved = this.#reservedRanges.some(({ first, last }) => id >= first && id <= last);
+    if (this.#isNumericId(job.id) && !isReserved) return leftBehind(NUMBER_TAKEN);
     try {
-      checkedDelay((runAtMs ?? 0) - Date.now());
-      const rank = this.#queue.session.rankOf(isOnWaitList ? 0 : opts.priority);
-      return { ...job, runAtMs, isNumbered, rank };
+      checkedDelay(dueAtMs - Date.now());
+      rankOf(this.#queue, record);
+      return undefined;
     } catch (error) {
       return leftBehind(messageOf(error));
     }
   }
 
   /** Sends the task before the first `await`, which keeps the jobs in order. Every step is idempotent. */
-  async #import(job: CheckedJob): Promise<Outcome> {
+  async #import(record: BullJob): Promise<Outcome> {
     const queue = this.#queue;
-    const { envelope, data, runAtMs, losses } = job;
-    const taskId = queue.taskIds.taskIdOf(envelope.id) ?? newTaskId();
-    const request = submissionOf(queue.meshName, taskId, envelope, data, !job.isNumbered);
-    const encoded = payloadText(request.data);
-    const { dryRun } = this.#settings;
-    if (dryRun !== undefined) {
-      if (Buffer.byteLength(encoded) > dryRun.maxDataBytes)
-        return leftBehind(`data exceeds limits.bodyBytes (${dryRun.maxDataBytes})`);
-      const existing = (await queue.findTask(queue.jobRef(envelope.id)))?.task;
-      return (existing && differenceOf(job, existing)) ?? { kind: "imported", losses };
-    }
-    // The task ID alone cannot detect a duplicate if the earlier copy was removed when it finished.
-    const idempotencyKey = importKeyOf(
-      `backend:${this.#source.source}`,
-      envelope.id,
-      String(envelope.timestamp),
-    );
-    const submission = {
-      ...request,
-      runAtMs,
-      idempotencyKey,
-      matchesFinished: !job.isNumbered || undefined,
+    const { queueKey, job, stored, dueAtMs } = record;
+    const imported: Outcome = { kind: "imported", losses: stored.logLines > 0 ? ["logs"] : [] };
+    const hasChanges = Object.keys(laterChangesOf(record)).length > 0 || undefined;
+    const request = {
+      ...requestOf(queue, job, { ...envelopeOf(queue, job), hasChanges }),
+      runAtMs: dueAtMs,
+      // The task ID alone cannot detect a duplicate if the earlier copy was removed when it finished.
+      idempotencyKey: importKeyOf(`backend:${queueKey}`, job.id, String(job.timestamp)),
+      matchesFinished: !this.#isNumericId(job.id) || undefined,
     };
-    let task: Task | undefined;
-    let isListed: boolean;
-    try {
-      const response = await queue.session.submit(submission);
-      const found = response.created
-        ? undefined
-        : await queue.findTask(queue.taskRef(response.task?.id ?? request.id));
-      task = response.created ? response.task : found?.task;
-      isListed = found?.externalId !== undefined;
-      if (task === undefined) return leftBehind(TASK_REMOVED_REASON);
-      const difference = response.created ? undefined : differenceOf(job, task);
-      if (difference !== undefined) return difference;
-    } catch (error) {
-      if (hasCode(error, "gone")) return leftBehind(TASK_REMOVED_REASON);
-      if (hasCode(error, "invalid_field", "too_large"))
-        return leftBehind(`rejected: ${error.message}`);
-      throw error;
+    if (this.#settings.dryRun === true) {
+      const { bodyBytes } = this.#settings.config.limits;
+      if (Buffer.byteLength(payloadText(request.data)) > bodyBytes)
+        return leftBehind(`data exceeds limits.bodyBytes (${bodyBytes})`);
+      const existing = (await queue.findTask(queue.jobRef(job.id)))?.task;
+      return (existing && differenceOf(record, existing)) ?? imported;
     }
-    await this.#storeExtras(job, task, isListed);
-    return { kind: "imported", losses };
+    const response = await queue.session.submit(request).catch(rejectionOf);
+    if ("reason" in response) return response;
+    const found = response.created
+      ? undefined
+      : await queue.findTask(queue.taskRef(response.task?.id ?? request.id));
+    const task = response.created ? response.task : found?.task;
+    if (task === undefined) return leftBehind(TASK_REMOVED_REASON);
+    const difference = response.created ? undefined : differenceOf(record, task);
+    if (difference !== undefined) return difference;
+    await this.#storeExtras(record, task, found?.externalId !== undefined);
+    return imported;
   }
 
   /**
    * Stores the parts of a job that are outside its task, unless the mesh has newer ones. Listing the task gives it
    * its rank, within which it keeps the order of submission.
    */
-  async #storeExtras(
-    { envelope, changes, rank }: CheckedJob,
-    task: Task,
-    isListed: boolean,
-  ): Promise<void> {
+  async #storeExtras(record: BullJob, task: Task, isListed: boolean): Promise<void> {
     const queue = this.#queue;
     const ref = queue.taskRef(task.id);
-    const writes = writeChanges(ref, changes).map((change) => {
+    const writes = writeChanges(ref, laterChangesOf(record)).map((change) => {
       const variable = change.kind?.$case === "set" ? change.kind.value.variable : undefined;
       return when(variable === undefined ? [] : [not(isSet(variable))], change);
     });
-    if (!isListed) writes.push(edit(ref, { externalId: envelope.id, rank }));
+    if (!isListed)
+      writes.push(edit(ref, { externalId: record.job.id, rank: rankOf(queue, record) }));
+    if (record.claim?.ttlMs !== undefined || task.finishedAtMs === undefined)
+      writes.push(...claimOf(queue, record, ref));
     if (writes.length > 0) await queue.transact(writes);
-    const id = envelope.opts.deduplication?.id ?? "";
-    const deduplication = this.#deduplications.get(id);
-    if (
-      deduplication?.jobId === envelope.id &&
-      (deduplication.expiresAtMs !== undefined || task.finishedAtMs === undefined)
-    )
-      await this.#claimDeduplicationId(id, deduplication, task.id);
-  }
-
-  /** Claims a deduplication ID for the rest of its TTL, unless a job in the mesh holds it. */
-  async #claimDeduplicationId(
-    id: string,
-    { jobId, expiresAtMs }: Deduplication,
-    taskId: string | undefined,
-  ): Promise<void> {
-    const queue = this.#queue;
-    const ttl = expiresAtMs === undefined ? undefined : expiresAtMs - Date.now();
-    if (ttl !== undefined && ttl <= 0) return;
-    await queue.transact(claimFor(queue, new Claim(queue, id), jobId, taskId, ttl));
   }
 }
 
-/**
- * Explains how the task with the job's ID differs from the job. Returns undefined if the task is an exact copy.
- */
-function differenceOf(job: CheckedJob, task: Task): LeftBehind | undefined {
+/** @throws the error, unless it concerns only one job */
+function rejectionOf(error: unknown): LeftBehind {
+  if (hasCode(error, "gone")) return leftBehind(TASK_REMOVED_REASON);
+  if (isInvalid(error)) return leftBehind(`rejected: ${messageOf(error)}`);
+  throw error;
+}
+
+/** Explains how the task with the job's ID differs from the job. Undefined if it is an exact copy. */
+function differenceOf({ job, dueAtMs = 0 }: BullJob, task: Task): LeftBehind | undefined {
   if (task.payloadHidden === true || task.unopened !== undefined)
     return leftBehind(PAYLOAD_HIDDEN_REASON);
   const { envelope, data } = decodeEnvelope(task.data, task.createdAtMs);
-  const { name, timestamp, opts, attempts } = job.envelope;
-  if (envelope.timestamp !== timestamp || envelope.name !== name) return leftBehind(ID_TAKEN);
-  const earlyMs = (job.runAtMs ?? 0) - task.runAtMs;
-  const matchesByField = {
+  const { name, timestamp, opts, attempts } = envelope;
+  if (timestamp !== job.timestamp || name !== job.name) return leftBehind(ID_TAKEN);
+  const earlyMs = dueAtMs - task.runAtMs;
+  const matches = Object.entries({
     data: JSON.stringify(JSON.parse(data)) === JSON.stringify(JSON.parse(job.data)),
-    options: JSON.stringify(envelope.opts) === JSON.stringify(opts),
-    attempts: envelope.attempts?.started === attempts?.started,
+    options: JSON.stringify(opts) === JSON.stringify(job.opts),
+    attempts: (attempts?.started ?? 0) === job.attemptsStarted,
     // Once the task has started, retries change its due time.
     delay: task.fence > 0 || earlyMs === 0 || (earlyMs < 0 && task.status !== TaskStatus.SCHEDULED),
-  };
-  const fields = Object.entries(matchesByField).flatMap(([field, equal]) => (equal ? [] : field));
-  if (fields.length === 0) return undefined;
-  return leftBehind(
-    `imported earlier with different ${fields.join(", ")}; reconcile the two copies manually`,
-  );
-}
-
-// Reserves the numbers of imported jobs, so that the BullMQ backend never gives one of them to a new job.
-
-export interface NumberRange {
-  readonly first: number;
-  readonly last: number;
-}
-
-/**
- * Raises the queue's counter to `last`, and returns the numbers that imports may use. Any other number may
- * belong to a producer, even if it has no job yet: importing it would make the mesh drop that job as a duplicate.
- */
-async function reserveNumbers(
-  queue: MeshQueue,
-  last: number,
-  isDryRun: boolean,
-): Promise<readonly NumberRange[]> {
-  for (;;) {
-    // The counter and the ranges are written together, so a condition on the counter also guards the ranges
-    // that are read after it.
-    const counter = await queue.read<number>(queue.variable(COUNTER_KEY));
-    const reservedRanges =
-      (await queue.read<NumberRange[]>(queue.variable(RESERVED_KEY)))?.value ?? [];
-    const first = (counter?.value ?? 0) + 1;
-    if (last < first) return reservedRanges;
-    const ranges = [...reservedRanges, { first, last }];
-    if (isDryRun) return ranges;
-    const { applied } = await queue.transact(
-      [
-        write(queue.variable(COUNTER_KEY), { $case: "counter", value: last }),
-        writeJson(queue.variable(RESERVED_KEY), ranges),
-      ],
-      { conditions: [hasRevision(queue.variable(COUNTER_KEY), counter?.revision)] },
-    );
-    if (applied) return ranges;
-  }
+  });
+  return rejectIfChanged(matches.flatMap(([field, isEqual]) => (isEqual ? [] : field)));
 }

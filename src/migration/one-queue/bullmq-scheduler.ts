@@ -3,19 +3,13 @@ import { createHash } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import { isName } from "../../contract/input/identifiers.js";
 import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
+import { tryParse } from "../../contract/jobs.js";
 import { cronToStore, nextOccurrence } from "../../queue/schedules/cron.js";
-import { type JsonObject, objectOf, textOf } from "../../tooling/gateway-client.js";
-import {
-  type LeftBehind,
-  leftBehind,
-  parseOptions,
-  type TaskDraft,
-  taskOfJob,
-  taskOfTemplate,
-  type TranslationOptions,
-} from "./bullmq-job.js";
-import type { BullScheduler } from "../redis/bullmq-source.js";
 import { messageOf } from "../../tooling/exit.js";
+import { type JsonObject, objectOf, textOf } from "../../tooling/gateway-client.js";
+import { hashOf, type StoredScheduler } from "../redis/redis-format.js";
+import { taskOfJob, taskOfTemplate, type TranslationOptions } from "./bullmq-job.js";
+import { type BullJob, type LeftBehind, leftBehind } from "./target.js";
 
 /** The resolution of cron. */
 const SECOND_MS = 1_000;
@@ -39,18 +33,18 @@ export interface ScheduleDraft {
   readonly name: string;
   readonly body: Timing & ScheduleLimits & { readonly task: JsonObject };
   readonly losses: readonly string[];
-  /** The scheduler's next job, to be submitted unless the schedule fires at `nextAtMs`. */
-  readonly nextTask: TaskDraft | undefined;
+  /** The scheduler's next job needs a task, unless the schedule fires at this time. */
   readonly nextAtMs: number;
 }
 
-/** @param timezone for patterns without `tz`, which BullMQ evaluates in each worker's local zone */
 export function scheduleOfScheduler(
-  scheduler: BullScheduler,
+  scheduler: StoredScheduler,
+  nextJob: BullJob | undefined,
   translation: TranslationOptions,
-  timezone: string | undefined,
 ): ScheduleDraft | LeftBehind {
-  const { id, fields, nextJob, nextMs } = scheduler;
+  const { id } = scheduler;
+  const fields = hashOf(scheduler.hash);
+  const nextMs = Number(scheduler.nextMs);
   // A repeatable job has no iteration count. Its data and options exist only in its next job.
   if (nextJob === undefined && fields["ic"] === undefined) {
     return leftBehind(
@@ -58,23 +52,25 @@ export function scheduleOfScheduler(
     );
   }
   // BullMQ copies the options from job to job, and the data too if the scheduler stores none.
-  const options = parseOptions(nextJob?.fields["opts"] ?? fields["opts"]);
-  if (options === undefined) return leftBehind("opts is not valid JSON");
-  const { name = "", data } = { ...nextJob?.fields, ...fields };
+  const jobFields = hashOf(nextJob?.stored.hash);
+  const parsed = tryParse((jobFields["opts"] ?? fields["opts"]) || "{}");
+  if (parsed === undefined) return leftBehind("opts is not valid JSON");
+  const options = objectOf(parsed);
+  const { name = "", data } = { ...jobFields, ...fields };
   const repeat: JsonObject = { ...objectOf(options["repeat"]), ...fields };
 
   // Whether the scheduler's score includes the offset depends on the BullMQ release.
   const dueMs = [nextMs, nextMs + Number(repeat["offset"] ?? 0)].find(
-    (atMs) => Math.abs(atMs - (nextJob?.runAtMs ?? atMs)) < SECOND_MS,
+    (atMs) => Math.abs(atMs - (nextJob?.dueAtMs ?? atMs)) < SECOND_MS,
   );
   const resolutionMs = patternOf(repeat) === "" ? 1 : SECOND_MS;
   const nextAtMs = Math.floor((dueMs ?? nextMs) / resolutionMs) * resolutionMs;
-  const timing = timingOf(repeat, nextAtMs, Number(options["delay"]) > 0, timezone);
+  const timing = timingOf(repeat, nextAtMs, Number(options["delay"]) > 0, translation.timezone);
   if ("kind" in timing) return timing;
 
   const metadata = { "bullmq-scheduler": id };
   const task = taskOfTemplate(
-    { name, data, options, attemptsMade: 0, metadata, losses: [] },
+    { name, data, opts: options, attemptsMade: 0, metadata, losses: [] },
     translation,
   );
   if (task.kind === "left") return task;
@@ -94,10 +90,9 @@ export function scheduleOfScheduler(
   if ("kind" in limits) return limits;
   return {
     kind: "schedule",
-    name: nameOf(translation.queue, id),
+    name: nameOf(translation.into, id),
     body: { ...timing, ...limits, task: task.body },
     losses: [...new Set([...task.losses, ...(nextTask?.losses ?? [])])],
-    nextTask,
     nextAtMs: isDetached ? 0 : nextAtMs,
   };
 }

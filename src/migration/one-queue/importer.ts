@@ -1,25 +1,37 @@
 // Copies the backlog of one BullMQ queue to the mesh, and reports what stays in BullMQ.
 import { describeEndpoint } from "../../platform/redis/endpoint.js";
-import { ExitError, exitLineOf } from "../../tooling/exit.js";
-import { pluralize, type ProgressState } from "../../tooling/format.js";
 import { openQueue } from "../../sdk/bullmq/factory.js";
+import { ExitError, exitLineOf, messageOf } from "../../tooling/exit.js";
+import { pluralize, type ProgressState } from "../../tooling/format.js";
 import { backendSession, type MeshAccess } from "../mesh/mesh-access.js";
-import { BackendTarget } from "./backend-target.js";
-import { FLOW_REASON } from "./bullmq-job.js";
-import { BullRedis, clusterErrorHint } from "../redis/bullmq-redis.js";
+import type { JobRecord } from "../model/records.js";
 import {
-  type BullJob,
-  BullQueue,
-  type BullScheduler,
-  countWorkers,
+  type BacklogJob,
+  type BacklogScheduler,
+  drain,
   type JobRef,
-  type JobState,
-  type Removal,
-} from "../redis/bullmq-source.js";
-import { dryRunDestination, meshDestination } from "./destination.js";
-import type { Target } from "./target.js";
+  queueExists,
+  readBatches,
+  readList,
+  readSchedulers,
+} from "../redis/backlog.js";
+import { clusterErrorHint, RedisCatalog } from "../redis/redis-catalog.js";
+import { dueTimeOf, hashOf, recordOf } from "../redis/redis-format.js";
+import type { RedisQueue } from "../redis/redis-queue.js";
+import { BackendTarget } from "./backend-target.js";
+import { type BullJob, type LeftBehind, leftBehind, type Target } from "./target.js";
 import { TaskTarget } from "./task-target.js";
 
+const STATES = ["waiting", "paused", "prioritized", "delayed", "failed"] as const;
+/** A failed job gets all of its attempts back. */
+const FRESH_ATTEMPTS = {
+  attemptsMade: 0,
+  attemptsStarted: 0,
+  stalledCounter: 0,
+  processedOn: undefined,
+  deferredFailure: undefined,
+};
+const FLOW_REASON = "part of a flow; let BullMQ finish it";
 const CHANGED_REASON = "changed in BullMQ during the import; the mesh has the earlier version";
 
 export interface ImportOptions {
@@ -42,7 +54,7 @@ export interface ImportContext extends ImportOptions, MeshAccess {
 
 /** The output of `--json`. */
 export interface ImportReport {
-  readonly found: Record<JobState | "schedulers", number>;
+  readonly found: Record<(typeof STATES)[number] | "schedulers", number>;
   tasks: number;
   schedules: number;
   /** How many jobs and schedulers stay in BullMQ, by reason. */
@@ -55,14 +67,18 @@ export interface ImportReport {
 export async function importQueue(url: string, options: ImportContext): Promise<ImportReport> {
   const { queue, prefix } = options;
   const endpoint = describeEndpoint({ url });
-  const redis = new BullRedis(url);
+  const catalog = new RedisCatalog(url);
   let target: Target | undefined;
   let importer: Importer | undefined;
   try {
-    const source = new BullQueue(redis.client, prefix, queue);
-    await redis.connect(`${source.source}:`);
-    await requireIdleQueue(redis, source, options);
-    target = await targetOf(source, options);
+    const source = await catalog.openOnly(`${prefix}:${queue}`);
+    await requireIdleQueue(catalog, source, options);
+    const allowLosses = options.drain !== true || options.allowLossy === true;
+    const settings = { ...options, catalog, source, allowLosses };
+    target =
+      options.backend === true
+        ? new BackendTarget(openQueue(await backendSession(options), queue, prefix), settings)
+        : new TaskTarget(settings);
     importer = new Importer(source, target, options);
     return await importer.run();
   } catch (error) {
@@ -76,25 +92,9 @@ export async function importQueue(url: string, options: ImportContext): Promise<
       `${reason}; imported ${pluralize(tasks, "job")}, run the command again to continue`,
     );
   } finally {
-    redis.client.disconnect();
+    await catalog.close();
     await target?.close?.();
   }
-}
-
-async function targetOf(source: BullQueue, options: ImportContext): Promise<Target> {
-  const { gateway, config, type, timezone, drain, allowLossy } = options;
-  const allowLosses = drain !== true || allowLossy === true;
-  const isDryRun = options.dryRun === true;
-  if (options.backend === true) {
-    const queue = openQueue(await backendSession(options), options.queue, options.prefix);
-    const dryRun = isDryRun ? { maxDataBytes: config.limits.bodyBytes } : undefined;
-    return new BackendTarget(source, queue, { allowLosses, dryRun });
-  }
-  const destination = isDryRun
-    ? await dryRunDestination(gateway, config)
-    : meshDestination(gateway);
-  const translation = { source: source.source, queue: options.into, type, allowLosses };
-  return new TaskTarget(destination, translation, timezone, options.warn);
 }
 
 /**
@@ -102,17 +102,17 @@ async function targetOf(source: BullQueue, options: ImportContext): Promise<Targ
  * both systems.
  */
 async function requireIdleQueue(
-  redis: BullRedis,
-  source: BullQueue,
+  catalog: RedisCatalog,
+  source: RedisQueue,
   { queue, prefix, dryRun }: ImportOptions,
 ): Promise<void> {
-  if (!(await source.exists())) {
+  if (!(await queueExists(source))) {
     throw new ExitError(
       `there is no queue ${queue} with the prefix ${prefix} in this Redis; check --queue and --prefix`,
     );
   }
   if (dryRun === true || (await source.isPaused())) return;
-  const workers = countWorkers(await redis.clientLists(), prefix, queue);
+  const workers = (await catalog.workers())({ prefix, name: queue });
   if (workers === 0) return;
   throw new ExitError(
     `queue ${queue} has ${pluralize(workers, "connected BullMQ worker")}; stop all workers or call queue.pause() so that no job runs twice`,
@@ -120,7 +120,7 @@ async function requireIdleQueue(
 }
 
 class Importer {
-  readonly #source: BullQueue;
+  readonly #source: RedisQueue;
   readonly #target: Target;
   readonly #options: ImportContext;
   readonly report: ImportReport = {
@@ -131,7 +131,7 @@ class Importer {
     omitted: {},
   };
 
-  constructor(source: BullQueue, target: Target, options: ImportContext) {
+  constructor(source: RedisQueue, target: Target, options: ImportContext) {
     this.#source = source;
     this.#target = target;
     this.#options = options;
@@ -139,13 +139,13 @@ class Importer {
 
   async run(): Promise<ImportReport> {
     const refs = await this.#listJobs();
-    await this.#target.prepare?.(new Set(refs.keys()));
+    await this.#target.prepare(new Set(refs.keys()));
     // A scheduler and its next job move together or stay together. A job that is due keeps its place in the queue.
-    const schedulersByJob = new Map<string, BullScheduler>();
-    for await (const scheduler of this.#source.schedulers([...refs.values()])) {
+    const schedulersByJob = new Map<string, BacklogScheduler>();
+    for await (const scheduler of readSchedulers(this.#source, [...refs.values()])) {
       this.report.found.schedulers += 1;
-      const { nextJob } = scheduler;
-      if (nextJob !== undefined && (nextJob.runAtMs ?? 0) <= Date.now()) {
+      const nextJob = scheduler.job;
+      if (nextJob !== undefined && (dueTimeOf(nextJob) ?? 0) <= Date.now()) {
         schedulersByJob.set(nextJob.id, scheduler);
         continue;
       }
@@ -155,7 +155,7 @@ class Importer {
     let done = 0;
     let run: JobRef[] = [];
     const importRun = async (): Promise<void> => {
-      for await (const jobs of this.#source.batches(run)) {
+      for await (const jobs of readBatches(this.#source, run)) {
         this.#options.onProgress({ text: "jobs", done, total: refs.size - schedulersByJob.size });
         await this.#importJobs(jobs);
         done += jobs.length;
@@ -173,15 +173,15 @@ class Importer {
 
   async #listJobs(): Promise<Map<string, JobRef>> {
     const refs = new Map<string, JobRef>();
-    for (const state of ["waiting", "paused", "prioritized", "delayed", "failed"] as const) {
-      const found = await this.#source.list(state);
+    for (const state of STATES) {
+      const found = await readList(this.#source, state === "waiting" ? "wait" : state);
       this.report.found[state] = found.length;
       if (state === "failed" && this.#options.failed !== true) {
         addCount(this.report.left, "failed; pass --failed to run them again", found.length);
       } else for (const ref of found) refs.set(ref.id, ref);
     }
-    const { running, parents, completed } = await this.#source.countUnimportable();
-    addCount(this.report.left, "active; import again after BullMQ has finished them", running);
+    const { active, "waiting-children": parents, completed } = await this.#source.counts();
+    addCount(this.report.left, "active; import again after BullMQ has finished them", active);
     addCount(this.report.left, FLOW_REASON, parents);
     // Report completed jobs, because an application that uses the backend might look them up.
     if (this.#options.backend === true)
@@ -189,10 +189,14 @@ class Importer {
     return refs;
   }
 
-  async #moveScheduler(scheduler: BullScheduler): Promise<void> {
+  async #moveScheduler({ scheduler, job }: BacklogScheduler): Promise<void> {
     const leave = (reason: string): void =>
       addCount(this.report.left, `scheduler ${scheduler.id}: ${reason}`);
-    const outcome = await this.#target.importScheduler(scheduler);
+    const next = job && runnableOf(this.#source.key, job);
+    const outcome =
+      next?.kind === "left"
+        ? leftBehind(`next job: ${next.reason}`)
+        : await this.#target.importScheduler(scheduler, next);
     if (outcome.kind === "left") {
       leave(outcome.reason);
       return;
@@ -205,16 +209,21 @@ class Importer {
       return;
     }
     if (nextJob !== undefined) this.report.tasks += 1;
-    const changed = await this.#drain([{ scheduler, job: scheduler.nextJob }]);
+    const changed = await this.#drain([{ scheduler, job }]);
     if (changed > 0) leave(CHANGED_REASON);
   }
 
-  async #importJobs(jobs: readonly BullJob[]): Promise<void> {
-    const imported: Removal[] = [];
+  async #importJobs(batch: readonly BacklogJob[]): Promise<void> {
+    const jobs: BullJob[] = [];
+    for (const job of batch.map((stored) => runnableOf(this.#source.key, stored))) {
+      if (job.kind === "left") addCount(this.report.left, job.reason);
+      else jobs.push(job);
+    }
+    const imported: { job: BacklogJob }[] = [];
     for (const [job, outcome] of await this.#target.importJobs(jobs)) {
       if (outcome.kind === "left") addCount(this.report.left, outcome.reason);
       else {
-        imported.push({ job });
+        imported.push({ job: job.stored });
         for (const loss of outcome.losses) addCount(this.report.omitted, loss);
       }
     }
@@ -226,10 +235,36 @@ class Importer {
    * Deletes the originals if `--drain` is set.
    * @returns how many stay in BullMQ because they changed during the import
    */
-  async #drain(removals: readonly Removal[]): Promise<number> {
-    const { drain, dryRun } = this.#options;
-    return drain === true && dryRun !== true ? this.#source.removeUnchanged(removals) : 0;
+  async #drain(copied: readonly Partial<BacklogScheduler>[]): Promise<number> {
+    const isDraining = this.#options.drain === true && this.#options.dryRun !== true;
+    return isDraining ? drain(this.#source, copied) : 0;
   }
+}
+
+/** Returns the job as it will run in the mesh, or the reason why it cannot be imported in any form. */
+function runnableOf(queueKey: string, stored: BacklogJob): BullJob | LeftBehind {
+  let record: JobRecord;
+  try {
+    record = recordOf(queueKey, stored);
+  } catch (error) {
+    return leftBehind(messageOf(error));
+  }
+  const { job, state } = record;
+  if (job.parentKey !== undefined || stored.hasChildren) return leftBehind(FLOW_REASON);
+  if (stored.hasFollower)
+    return leftBehind("a deduplicated job is waiting for it; let BullMQ finish it");
+  if (state !== "failed" && job.deferredFailure !== undefined)
+    return leftBehind("marked to fail; let BullMQ finish it");
+  if (state !== "failed" && "repeat" in job.opts && job.repeatJobKey === undefined)
+    return leftBehind("repeats without a scheduler; recreate it with upsertJobScheduler");
+
+  // changePriority() updates the hash field and leaves the options as they were.
+  const { priority = 0 } = job;
+  if (priority !== (job.opts.priority ?? 0)) job.opts = { ...job.opts, priority };
+  // BullMQ releases before 5 did not count the starts.
+  if (!("ats" in hashOf(stored.hash))) job.attemptsStarted = job.attemptsMade;
+  if (state === "failed") Object.assign(job, FRESH_ATTEMPTS);
+  return { ...record, kind: "job", stored };
 }
 
 function addCount(counts: Record<string, number>, key: string, count = 1): void {

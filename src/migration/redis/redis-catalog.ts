@@ -1,9 +1,12 @@
-// Finds the BullMQ queues in a Redis, which may be a cluster. BullMQ has no index of them, so this scans the keys.
+// Connects to BullMQ's Redis, which may be a cluster, and finds its queues and their workers. BullMQ has no index of
+// its queues, so this scans the keys.
 import type { Redis } from "ioredis";
-import { isCluster } from "../../platform/redis/cluster.js";
-import { BullRedis } from "./bullmq-redis.js";
+import { createClient, setAddress } from "../../platform/redis/client.js";
+import { clusterNodes, connectToShard, isCluster } from "../../platform/redis/cluster.js";
+import { errorCode, isErrorReply } from "../../platform/redis/error-reply.js";
 import { RedisQueue } from "./redis-queue.js";
 
+export const REDIS_TIMEOUT_MS = 10_000;
 const SCAN_COUNT = 2_000;
 const META_SUFFIX = ":meta";
 /** BullMQ writes one of these as soon as a queue is used. */
@@ -11,15 +14,15 @@ const META_FIELDS = ["opts.maxLenEvents", "version", "paused"];
 
 export class RedisCatalog {
   readonly #url: string;
-  #seed: BullRedis;
-  readonly #shards = new Map<string, BullRedis>();
-  readonly #queues = new Map<string, RedisQueue>();
+  readonly #clients = new Set<Redis>();
+  readonly #shards = new Map<string, Redis>();
+  #seed: Redis;
   #primaries: Promise<readonly Redis[]> | undefined;
   #isCluster: Promise<boolean> | undefined;
 
   constructor(url: string) {
     this.#url = url;
-    this.#seed = new BullRedis(url);
+    this.#seed = this.#createClient();
   }
 
   async connect(): Promise<void> {
@@ -57,50 +60,107 @@ export class RedisCatalog {
     }
   }
 
+  /** In a cluster, BullMQ keeps all keys of a queue in one slot. */
   async open(key: string): Promise<RedisQueue> {
-    const known = this.#queues.get(key);
-    if (known !== undefined) return known;
     const slot = (await this.#usesCluster()) ? (/\{([^}]+)\}/.exec(key)?.[1] ?? key) : "";
     let shard = slot === "" ? this.#seed : this.#shards.get(slot);
     if (shard === undefined) {
-      this.#shards.set(slot, (shard = new BullRedis(this.#url)));
-      await shard.connect(`${key}:`);
+      this.#shards.set(slot, (shard = this.#createClient()));
+      await connectToShard(shard, `${key}:`);
     }
-    const queue = new RedisQueue(shard.client, key, slot);
-    this.#queues.set(key, queue);
-    return queue;
+    return new RedisQueue(shard, key, slot);
   }
 
-  clientLists(): Promise<readonly string[]> {
-    return this.#seed.clientLists();
+  /** Opens a queue and limits later scans to its server. This needs no permission for INFO. */
+  async openOnly(key: string): Promise<RedisQueue> {
+    await connectToShard(this.#seed, `${key}:`);
+    this.#primaries = Promise.resolve([this.#seed]);
+    return new RedisQueue(this.#seed, key, "");
+  }
+
+  /** Returns a function that counts a queue's connected workers. It finds none if CLIENT LIST is disabled. */
+  async workers(): Promise<(queue: { prefix: string; name: string }) => number> {
+    // A worker in a cluster may have named its connection to any shard, or to several.
+    const nodes = await this.#nodeClients().catch(() => []);
+    const lists = await Promise.all(
+      [this.#seed, ...nodes].map((redis) => redis.client("LIST").then(String, () => "")),
+    );
+    this.#disconnect(nodes);
+    const servers = lists.map((list): string[] => list.match(/(?<= name=)\S+/g) ?? []);
+    return ({ prefix, name }) => {
+      const base = `${prefix}:${Buffer.from(name).toString("base64")}`;
+      const isWorker = (one: string): boolean => one === base || one.startsWith(`${base}:w:`);
+      return Math.max(...servers.map((names) => names.filter(isWorker).length));
+    };
   }
 
   async close(): Promise<void> {
-    const primaries = (await this.#primaries?.catch(() => undefined)) ?? [];
-    for (const { client } of [this.#seed, ...this.#shards.values()]) client.disconnect();
-    for (const client of primaries) client.disconnect();
+    await this.#primaries?.catch(() => undefined);
+    this.#disconnect(this.#clients);
   }
 
   /** Starts again with new connections, because a shard may have another primary. Open the queues again. */
   async reset(): Promise<void> {
     await this.close();
-    this.#seed = new BullRedis(this.#url);
+    this.#seed = this.#createClient();
     this.#shards.clear();
-    this.#queues.clear();
     this.#primaries = this.#isCluster = undefined;
   }
 
+  /** The client connects on its first command, which also reports connection errors. */
+  #createClient(): Redis {
+    const options = { lazyConnect: true, retryStrategy: () => null };
+    const client = createClient({ url: this.#url }, REDIS_TIMEOUT_MS, options);
+    this.#clients.add(client);
+    return client.on("error", () => undefined);
+  }
+
+  #disconnect(clients: Iterable<Redis>): void {
+    for (const client of clients) if (this.#clients.delete(client)) client.disconnect();
+  }
+
+  async #nodeClients(): Promise<Redis[]> {
+    return (await clusterNodes(this.#seed)).map((node) => {
+      const client = this.#createClient();
+      setAddress(client, node);
+      return client;
+    });
+  }
+
+  async #findPrimaries(): Promise<Redis[]> {
+    if (!(await this.#usesCluster())) return [this.#seed];
+    const nodes = await this.#nodeClients();
+    // A replica may be down. A primary that is down makes the whole cluster unavailable.
+    const infos = await Promise.all(nodes.map((node) => node.info("replication").catch(() => "")));
+    const primaries = nodes.filter((_, at) => infos[at]?.includes("role:master"));
+    this.#disconnect(nodes.filter((node) => !primaries.includes(node)));
+    return primaries;
+  }
+
   #usesCluster(): Promise<boolean> {
-    return (this.#isCluster ??= this.#seed.client.info("cluster").then(isCluster));
+    return (this.#isCluster ??= this.#seed.info("cluster").then(isCluster));
   }
 
   async *#scan(match: string): AsyncGenerator<[Redis, string[]]> {
-    this.#primaries ??= this.#usesCluster().then((usesCluster) =>
-      usesCluster ? this.#seed.primaries() : [this.#seed.client],
-    );
+    this.#primaries ??= this.#findPrimaries();
     for (const redis of await this.#primaries) {
       const pages = redis.scanStream({ match, count: SCAN_COUNT }) as AsyncIterable<string[]>;
       for await (const keys of pages) yield [redis, keys];
     }
+  }
+}
+
+/** Explains an error reply of a Redis Cluster. Undefined for any other error. */
+export function clusterErrorHint(error: unknown): string | undefined {
+  switch (isErrorReply(error) ? errorCode(error) : "") {
+    case "CROSSSLOT":
+      return "a BullMQ queue in a Redis Cluster has a hash tag; include its braces, as in --prefix '{bull}' or --queue '{mail}'";
+    case "MOVED":
+    case "ASK":
+    case "TRYAGAIN":
+    case "CLUSTERDOWN":
+      return "the queue's slot in the Redis Cluster is moving or unavailable; try again when the cluster is stable";
+    default:
+      return undefined;
   }
 }

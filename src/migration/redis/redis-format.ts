@@ -6,7 +6,7 @@ import { objectOf } from "../../tooling/gateway-client.js";
 import { isEarlyKey, withEarlyId } from "./early-repeatables.js";
 import { hasFinished, type Item, type JobRecord, type MovableState } from "../model/records.js";
 
-type Hash = Readonly<Record<string, string | undefined>>;
+export type Hash = Readonly<Record<string, string | undefined>>;
 /** Fields and values in turn, as Redis returns a hash. */
 type Flat = readonly string[];
 
@@ -18,7 +18,7 @@ export interface StoredItem {
   readonly turnOf?: string | undefined;
 }
 
-interface StoredJob {
+export interface StoredJob {
   readonly id: string;
   /** The key of its state, such as "wait". */
   readonly list: string;
@@ -40,7 +40,7 @@ interface StoredJob {
   readonly hasOutsideChild?: true | undefined;
 }
 
-interface StoredScheduler {
+export interface StoredScheduler {
   readonly id: string;
   readonly nextMs: string;
   readonly hash?: Flat | undefined;
@@ -71,7 +71,7 @@ const ITERATION_OPTIONS = new Set([
   "repeatJobKey",
 ]);
 
-export function optionsOf({ tm, omc, ...stored }: Readonly<Record<string, unknown>>): JobsOptions {
+function optionsOf({ tm, omc, ...stored }: Readonly<Record<string, unknown>>): JobsOptions {
   const options = Object.entries(stored).map(
     ([name, value]) => [OPTION_NAMES.get(name) ?? name, value] as const,
   );
@@ -104,8 +104,8 @@ export function itemOf({ queueKey, job, scheduler: storedScheduler, turnOf }: St
   return { queueKey, scheduler, record: { ...record, job: next } };
 }
 
-function recordOf(queueKey: string, stored: StoredJob): JobRecord {
-  const { id, list, score, unprocessed = 0, processed, ignored, failed, claimTtlMs } = stored;
+export function recordOf(queueKey: string, stored: StoredJob): JobRecord {
+  const { id, list, unprocessed = 0, processed, ignored, failed, claimTtlMs } = stored;
   const job = jobOf(id, hashOf(stored.hash));
   const hasChildren = unprocessed > 0 || (processed ?? ignored ?? failed) !== undefined;
   const follower = stored.follower && hashOf(stored.follower);
@@ -113,7 +113,7 @@ function recordOf(queueKey: string, stored: StoredJob): JobRecord {
     queueKey,
     state: list === "wait" || list === "paused" ? "waiting" : (list as MovableState),
     job,
-    dueAtMs: list === "delayed" ? Math.floor(Number(score) / SCORE_UNITS_PER_MS) : undefined,
+    dueAtMs: dueTimeOf(stored),
     logs: stored.logs ?? [],
     blocksParent: stored.blocks !== undefined,
     children: hasChildren
@@ -135,6 +135,10 @@ function recordOf(queueKey: string, stored: StoredJob): JobRecord {
         parent: follower["pd"],
       }),
   };
+}
+
+export function dueTimeOf({ list, score }: StoredJob): number | undefined {
+  return list === "delayed" ? Math.floor(Number(score) / SCORE_UNITS_PER_MS) : undefined;
 }
 
 function jobOf(id: string, hash: Hash): JobJson {
@@ -169,7 +173,7 @@ function jobOf(id: string, hash: Hash): JobJson {
 }
 
 /** A repeatable job of BullMQ 5 keeps its data and options, and sometimes its whole rule, only in its next job. */
-function schedulerOf(stored: StoredScheduler, next: JobRecord | undefined): Scheduler {
+export function schedulerOf(stored: StoredScheduler, next: JobRecord | undefined): Scheduler {
   const hash = hashOf(stored.hash);
   const { repeat: nextRepeat, ...nextOptions } = (next?.job.opts ?? {}) as Record<string, unknown>;
   const isLegacy = hash["ic"] === undefined;
@@ -217,14 +221,14 @@ function parse(hash: Hash, field: string): unknown {
   return value;
 }
 
-function pairsOf(flat: Flat = []): [string, string][] {
+export function pairsOf(flat: Flat = []): [string, string][] {
   return Array.from({ length: flat.length / 2 }, (_, at) => [
     flat[2 * at] ?? "",
     flat[2 * at + 1] ?? "",
   ]);
 }
 
-function hashOf(flat: Flat | undefined): Hash {
+export function hashOf(flat: Flat | undefined): Hash {
   return Object.fromEntries(pairsOf(flat));
 }
 
@@ -314,7 +318,7 @@ function storedJobOf(record: JobRecord, waitList: string): StoredJob {
   };
 }
 
-function flatOf(fields: Readonly<Record<string, string | number | undefined>>): Flat {
+export function flatOf(fields: Readonly<Record<string, string | number | undefined>>): Flat {
   return Object.entries(fields).flatMap(([field, value]) =>
     value === undefined ? [] : [field, String(value)],
   );
