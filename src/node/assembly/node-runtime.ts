@@ -89,6 +89,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     health.update();
     link.follow();
     externalWorkers.follow();
+    externalWorkers.announceAddresses();
     externalWorkers.setSidelined(fitness.monitor.sidelinedBy);
   });
   leadership.onChange(() => membershipReconciler.check());
@@ -171,7 +172,7 @@ function startIntroductions({ introduce }: Consensus): StopRepeating {
   return repeat(introduce, INTRODUCE_INTERVAL_MS);
 }
 
-/** Calls `listener` whenever the leader, its address or this node's fitness to reach it may have changed. */
+/** Calls `listener` whenever the leader, the members, their addresses or this node's fitness may have changed. */
 function onPossibleLeaderChange(
   { registry }: NodeParts,
   { leadership, raft, fitness }: Consensus,

@@ -149,7 +149,12 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
 
   /** Call once the mesh supports shared streams. */
   announceSharing(): void {
-    if (this.#isShared && this.#channel !== undefined) this.#sendWelcome();
+    if (this.#isShared) this.repeatWelcome();
+  }
+
+  /** Without a leader, the worker is welcomed once there is one. */
+  repeatWelcome(): void {
+    if (this.#channel !== undefined) this.#sendWelcome();
   }
 
   /** The queues that it serves. Empty means all. */

@@ -50,6 +50,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   /** How many workers each stream has. */
   readonly #streams = new Map<object | undefined, number>();
   #hasAnnouncedSharing = false;
+  #announcedAddresses = "";
   #isStopped = false;
   #sidelinedBy: NodeFitness["sidelinedBy"];
   /** The workers that were sent to other nodes since this one was sidelined. */
@@ -134,6 +135,14 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   /** Call when the leader may have changed. */
   follow(): void {
     for (const worker of this.#workers.values()) worker.follow();
+  }
+
+  /** Call when the members or their addresses may have changed. Workers learn of them only from a welcome. */
+  announceAddresses(): void {
+    const addresses = this.#options.addresses().toSorted().join();
+    if (addresses === this.#announcedAddresses) return;
+    this.#announcedAddresses = addresses;
+    for (const worker of this.#workers.values()) worker.repeatWelcome();
   }
 
   /** Sends the workers to other nodes while this one is sidelined. They keep their running tasks. */

@@ -75,7 +75,7 @@ class FakeLeader {
   }
 }
 
-function setUpNode() {
+function setUpNode(addresses = ["127.0.0.1:1"]) {
   const leader = new FakeLeader();
   const machine = new QueueMachine();
   const logger = { debug: () => undefined, info: () => undefined };
@@ -83,7 +83,7 @@ function setUpNode() {
     longLeaseMs: 30_000,
     fastTakeover: true,
     ...{ nodeId: "n1", address: "127.0.0.1:1", meshId: "mesh", leaseMs: 1_000, machine },
-    addresses: () => ["127.0.0.1:1"],
+    addresses: () => addresses,
     fetchDefinitions: () => Promise.resolve(new Map()),
     link: leader.link,
     logger: logger as never,
@@ -109,7 +109,7 @@ function setUpNode() {
     stream.written = () => relay.onWritten();
     return stream;
   };
-  return { apply, connect, leader };
+  return { apply, connect, leader, workers };
 }
 
 describe("a node that relays for an external worker", () => {
@@ -331,4 +331,19 @@ describe("a node that relays for an external worker", () => {
 
     expect(second.closedBy?.message).toMatch(/replaced by a newer one/);
   });
+});
+
+test("repeats the welcome only if the set of addresses has changed", () => {
+  const addresses = ["a:1", "b:1", "c:1"];
+  const { workers, connect } = setUpNode(addresses);
+  workers.announceAddresses();
+  const stream = connect();
+
+  addresses.reverse();
+  workers.announceAddresses();
+  expect(stream.delivered).toEqual(["welcome"]);
+
+  addresses[1] = "b:2";
+  workers.announceAddresses();
+  expect(stream.sent.slice(1)).toMatchObject([{ value: { nodes: ["c:1", "b:2", "a:1"] } }]);
 });
