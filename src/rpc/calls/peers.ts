@@ -16,6 +16,8 @@ export interface NodeDirectory {
   readonly formation: { readonly members: readonly NodeAddress[] } | undefined;
   /** Called if no known node reports a leader, because there may be new nodes. */
   refresh?(): void;
+  /** Called with the addresses of the members that a node reports. */
+  onMembers?(addresses: readonly string[]): void;
   /** Why the latest lookup found no nodes. */
   readonly failure?: string | undefined;
 }
@@ -75,7 +77,7 @@ export class Peers {
   /** Picks a node for reads. Prefers a responsive node other than the leader, which is the busiest. */
   pickForReads(leader: string | undefined): string | undefined {
     if (this.#readAddress === undefined || this.#readAddress === leader) {
-      const known = this.roundRobin();
+      const known = this.reachableFirst(undefined);
       const responsive = known.filter((address) => !this.#isAvoided(address));
       this.#readAddress =
         responsive.find((address) => address !== leader) ?? responsive[0] ?? known[0];
@@ -147,6 +149,7 @@ export class Peers {
   }): void {
     if (cluster.members.length === 0) return;
     this.#members = new Map(cluster.members.map(({ id, address }) => [id, address]));
+    this.#directory.onMembers?.([...this.#members.values()]);
     resolveAllInAdvance(this.#members.values());
   }
 }

@@ -6,6 +6,7 @@ import { getEnvironmentData, setEnvironmentData } from "node:worker_threads";
 import type { BackendFactory, WorkerOptions } from "bullmq";
 import { isPath, normalizePem, type PemSource } from "../../security/tls/pem-text.js";
 import { resolveConnection } from "../client/connection-options.js";
+import { knownMembers } from "../client/known-members.js";
 import type { BackendOptions } from "./session.js";
 
 export const FACTORY_OPTIONS = new WeakMap<BackendFactory, BackendOptions>();
@@ -161,9 +162,10 @@ function withPreload(execArgv: readonly string[] | undefined): string[] {
 /** Returns options that survive JSON, and mean the same in another working directory and environment. */
 function portableOptions(options: BackendOptions): BackendOptions {
   const connection = resolveConnection(options);
-  const { tls, token } = connection;
+  const { tls, token, nodes: seeds } = connection;
+  const nodes = seeds && [...new Set([seeds, knownMembers(seeds)].flat())];
   return {
-    ...({ ...options, ...connection } as BackendOptions),
+    ...({ ...options, ...connection, nodes } as BackendOptions),
     connectionString: undefined,
     token: typeof token === "object" ? { file: path.resolve(token.file) } : token,
     tls:

@@ -92,7 +92,7 @@ export function lazyConnection(
   let prepared: PreparedConnection | undefined;
   let isStopped = false;
   // The client's first call triggers node discovery, which runs this function. Lookups never overlap.
-  const directory = new DiscoveredNodes(async () => {
+  const directory: NodeDirectory = new DiscoveredNodes(async () => {
     prepared ??= await prepareConnection(options).catch((error: unknown) => {
       calls.fail(error);
       throw error;
@@ -101,9 +101,11 @@ export function lazyConnection(
     else mesh.start();
     const source = prepared.directory;
     if (source instanceof DiscoveredNodes) await source.lookUp();
+    else if (directory.records().length > 0) source.refresh?.();
     if (source.failure !== undefined) throw new Error(source.failure);
     return source.records();
   });
+  directory.onMembers = (addresses) => prepared?.directory.onMembers?.(addresses);
   const mesh: MeshClient = new MeshClient({
     directory,
     retryForMs: retryTimeOf(timeoutMs),

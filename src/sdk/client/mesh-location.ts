@@ -7,6 +7,7 @@ import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import { isObject, isString } from "../../rpc/calls/option-rules.js";
 import { DiscoveredNodes } from "./discovered-nodes.js";
+import { knownMembers, rememberMembers } from "./known-members.js";
 import type { RegistryAddress } from "./registry-lookup.js";
 
 /** How to discover the nodes. Calls always go directly to the nodes. */
@@ -49,8 +50,15 @@ export async function directoryOf(
     const { registryLookup } = await import("./registry-lookup.js");
     return new DiscoveredNodes(registryLookup(registry));
   }
-  const seeds = addressesOf(nodes).map((address) => ({ id: address, address }));
-  return { records: () => seeds, formation: undefined };
+  const seeds = addressesOf(nodes);
+  let addresses = seeds;
+  return {
+    records: () => addresses.map((address) => ({ id: address, address })),
+    formation: undefined,
+    // Only after the seeds have failed, because they may be proxies for members that are firewalled.
+    refresh: () => (addresses = [...new Set([...seeds, ...knownMembers(nodes)])]),
+    onMembers: (members) => rememberMembers(nodes, members),
+  };
 }
 
 /**

@@ -6,6 +6,7 @@ import type { TaskHandler } from "../../worker/attempts/handler.js";
 import { requireWorkerRuntime, RUNTIME } from "../../worker/attempts/runtime.js";
 import { SharedCell } from "../../worker/protocol/shared-cell.js";
 import { serveClock } from "./clock-alignment.js";
+import { knownMembers, rememberMembers } from "../client/known-members.js";
 import { HandlerRunner } from "./handler-runner.js";
 import { laneKey, type ResolvedOptions } from "./worker-options.js";
 import type { Capacity, FromApplication, Lane, ThreadSettings, ToApplication } from "./messages.js";
@@ -126,7 +127,8 @@ export class LaneWorker {
     // Functions cannot be sent to a thread.
     const { middleware, log, ...shared } = this.#options;
     const cell = new SharedCell();
-    const setting: ThreadSettings = { ...shared, ...this.#lane, cell: cell.buffer };
+    const members = knownMembers(shared.place.nodes);
+    const setting: ThreadSettings = { ...shared, ...this.#lane, members, cell: cell.buffer };
     const { port1: port, port2 } = new MessageChannel();
     const clock = RUNTIME === "node" ? undefined : serveClock();
     const thread = new Thread(THREAD_LOADER, {
@@ -180,6 +182,7 @@ export class LaneWorker {
         break;
       case "attached":
         this.#id = message.workerId;
+        rememberMembers(this.#options.place.nodes, message.nodes);
         this.#isAttached = true;
         link.send(this.#unsentWakes.splice(0));
         this.#settleStart?.resolve();

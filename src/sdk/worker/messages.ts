@@ -9,7 +9,7 @@ import type { Credentials } from "../client/credentials.js";
 export type ToApplication =
   | AttemptCommand
   | Ping
-  | { readonly kind: "attached"; readonly workerId: string }
+  | { readonly kind: "attached"; readonly workerId: string; readonly nodes: readonly string[] }
   | { readonly kind: "said"; readonly line: LogLine }
   /** The mesh rejected the worker. */
   | { readonly kind: "refused"; readonly message: string }
@@ -59,6 +59,8 @@ export interface WorkerSettings {
 
 /** Initial settings of the connection thread. */
 export interface ThreadSettings extends WorkerSettings, Lane, Capacity {
+  /** See `knownMembers`. */
+  readonly members?: readonly string[];
   /** Memory of a `SharedCell`. */
   readonly cell: SharedArrayBuffer;
 }

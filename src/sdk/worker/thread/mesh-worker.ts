@@ -102,11 +102,8 @@ export class MeshWorker {
   #longLeaseMs: number | undefined;
   /** Empty before the first welcome. */
   #meshId = "";
-  /**
-   * The worker ID from the last welcome. Held until a lease shows that the leader also knows the worker and its
-   * types.
-   */
-  #pendingWorkerId: string | undefined;
+  /** The last welcome. Held until a lease shows that the leader also knows the worker and its types. */
+  #pendingWelcome: WorkerWelcome | undefined;
   #capacity: Capacity;
   #draining = false;
   /** The availability that the last hello announced. */
@@ -283,7 +280,7 @@ export class MeshWorker {
     if (fastTakeover && this.#options.setting.fastTakeover) this.#witnessedId = workerId;
     this.#findWitnesses(agent.leaseRemainingMs === undefined ? FIRST_WITNESS_WAIT_MS : 0);
     this.#channel = channel;
-    this.#pendingWorkerId = workerId;
+    this.#pendingWelcome = welcome;
     void this.#witnessReady.then(() => {
       if (this.#channel === channel) agent.attached(channel);
     });
@@ -337,9 +334,10 @@ export class MeshWorker {
   }
 
   #reportAttached(): void {
-    if (this.#pendingWorkerId === undefined) return;
-    this.#options.application.send({ kind: "attached", workerId: this.#pendingWorkerId });
-    this.#pendingWorkerId = undefined;
+    if (this.#pendingWelcome === undefined) return;
+    const { workerId, nodes } = this.#pendingWelcome;
+    this.#options.application.send({ kind: "attached", workerId, nodes });
+    this.#pendingWelcome = undefined;
   }
 
   #createAgent(leaseMs: number): WorkerAgent {

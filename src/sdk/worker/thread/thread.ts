@@ -1,6 +1,7 @@
 // The connection thread of an external worker. It keeps the lease alive while handlers block the application
 // thread.
 import { type MessagePort, workerData } from "node:worker_threads";
+import { rememberMembers } from "../../client/known-members.js";
 import { directoryOf } from "../../client/mesh-location.js";
 import { loadCredentials } from "../../client/credentials.js";
 import { SharedCell } from "../../../worker/protocol/shared-cell.js";
@@ -26,9 +27,10 @@ function reportSetupFailure(error: unknown): void {
   port.postMessage([{ kind: "refused", message }] satisfies ToApplication[]);
 }
 
-async function openWorker({ place, proofs }: ThreadSettings): Promise<MeshWorker> {
+async function openWorker({ place, proofs, members = [] }: ThreadSettings): Promise<MeshWorker> {
   if (clockPort !== undefined) await followClock(clockPort);
   const credentials = await loadCredentials(proofs);
+  rememberMembers(place.nodes, members);
   const directory = await directoryOf(place, credentials.fetch);
   const mesh = { directory, channel: credentials.channel };
   return new MeshWorker({ setting, application, mesh });

@@ -7,8 +7,10 @@ import math
 import random
 import time
 import uuid
+import weakref
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
+from contextvars import Context
 from functools import partial
 from http import HTTPStatus
 from typing import Any, TypeVar
@@ -21,6 +23,7 @@ from ..gen.operation_pb2 import Operation
 from .channel import Channel, Channels, RpcError
 from .delivery import current_delivery
 from .dial import seeds_of
+from .known_members import known_members, remember_members
 from .node import CONNECT_SECONDS, Method, Node, Reachability
 from .outages import until_available
 from .outcomes import (
@@ -47,6 +50,8 @@ MAX_TRY_TIMEOUT_SECONDS = 10.0
 DISCOVERY_TIMEOUT_SECONDS = 0.5
 #: Rediscover the leader this often even if calls succeed: a former leader forwards them.
 LEADER_REFRESH_SECONDS = 2.0
+#: An idle client asks one node for the members this often, so that it outlives those it knows.
+MEMBER_REFRESH_SECONDS = 5.0
 #: The leader discovery interval while a streamed call has no response.
 SLOW_CALL_SECONDS = 0.75
 #: How long the commit and the response of a streamed call may take after its latest start.
@@ -81,6 +86,8 @@ class Mesh:
         self._proxy_timeout, self._proxy_timeout_until = math.inf, 0.0
         self._discovered_at = 0.0
         self._discovery: asyncio.Task[None] | None = None
+        self._member_timer: asyncio.TimerHandle | None = None
+        self._member_query: asyncio.Task[None] | None = None
         #: How far log time is ahead of this machine's clock, as a rejection reported.
         self._log_time_ahead_ms = 0
 
@@ -236,6 +243,8 @@ class Mesh:
             return await send(local_expiry_ms + self._log_time_ahead_ms)
 
     def close(self) -> None:
+        if self._member_timer is not None:
+            self._member_timer.cancel()
         for node in self._nodes.values():
             node.channel.abort()
 
@@ -252,7 +261,8 @@ class Mesh:
         for result in asyncio.as_completed([refuses(channel) for channel in channels]):
             if not await result:
                 return False
-        return True
+        self._add_known_members()
+        return len(self._nodes) <= len(channels) or await self.is_refused()
 
     async def require_listener(self) -> None:
         if await self.is_refused():
@@ -379,6 +389,7 @@ class Mesh:
         :param waits_for_all: a deposed leader may respond first, and still name itself
         """
         self._discovered_at = time.monotonic()
+        self._schedule_member_refresh()
         is_settled = self._leader and all(node.channel.is_open for node in self._nodes.values())
         queries: list[asyncio.Task[bool]] = []
         try:
@@ -390,10 +401,39 @@ class Mesh:
             for found_leader in asyncio.as_completed(queries):
                 if await found_leader and not waits_for_all:
                     return
+            if not any(query.result() for query in queries):
+                self._add_known_members()
         finally:
             for task in queries:
                 task.cancel()
             self._discovery = None
+
+    def _schedule_member_refresh(self) -> None:
+        if self._member_timer is not None:
+            self._member_timer.cancel()
+        # The timer must keep neither an unused client nor the caller's context alive.
+        refresh = weakref.WeakMethod(self._refresh_members)
+        self._member_timer = asyncio.get_running_loop().call_later(
+            MEMBER_REFRESH_SECONDS, lambda: (method := refresh()) and method(), context=Context()
+        )
+
+    def _refresh_members(self) -> None:
+        async def query_one_node() -> None:
+            for node in self._nodes_by_preference(is_write=False):
+                if await self._is_reachable(node):
+                    if not await self._query_leader(node, MAX_TRY_TIMEOUT_SECONDS):
+                        # A partitioned or removed node would keep reporting outdated members.
+                        node.avoided_until = time.monotonic() + 3 * MEMBER_REFRESH_SECONDS
+                    return
+
+        self._schedule_member_refresh()
+        if self._member_query is None or self._member_query.done():
+            self._member_query = asyncio.create_task(query_one_node())
+
+    def _add_known_members(self) -> None:
+        """Only after the seeds have failed, because they may be proxies for firewalled members."""
+        if added := set(known_members(self._seeds)) - self._nodes.keys():
+            self._update_members([*self._nodes, *added])
 
     def _update_members(self, addresses: Sequence[str]) -> None:
         known = {*self._seeds, *addresses}
@@ -404,20 +444,22 @@ class Mesh:
                 with suppress(RefusedError):
                     self._nodes[address] = Node(address, self._channels, self._clock)
                     self._nodes[address].channel.connect()
+            elif address in addresses and self._nodes[address].channel.was_refused:
+                # A new node is a member before it listens.
+                self._nodes[address].channel.connect()
 
-    async def _query_leader(self, node: Node) -> bool:
+    async def _query_leader(self, node: Node, timeout: float = DISCOVERY_TIMEOUT_SECONDS) -> bool:
         if not await self._is_reachable(node):
             return False
         request = GetClusterRequest(without_counts=True)
         try:
-            cluster = await node.call(
-                lambda node: node.cluster.GetCluster, request, DISCOVERY_TIMEOUT_SECONDS
-            )
+            cluster = await node.call(lambda node: node.cluster.GetCluster, request, timeout)
         except RpcError:
             return False
         self._update_members([member.address for member in cluster.members])
         if cluster.leader_address == "" or (self._leader and cluster.term < self._term):
             return False
+        remember_members(self._seeds, (member.address for member in cluster.members))
         self._version = cluster.version
         if 0 < self._term < cluster.term:
             for response, (abandon, address) in self._batches.items():

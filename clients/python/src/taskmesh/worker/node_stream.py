@@ -28,6 +28,7 @@ from ..transport.channel import Channel, Channels, RpcError, Service
 from ..transport.dial import host_and_port
 from ..transport.host_addresses import resolve_in_advance
 from ..transport.http2 import PING_TIMEOUT_MESSAGE
+from ..transport.known_members import known_members, remember_members
 from ..transport.outcomes import error_of, problem_of
 from ..transport.transfer_clock import SLOW_LINK_BYTES_PER_SECOND, TransferClock
 from .lease import Lease
@@ -173,6 +174,8 @@ class NodeStream:
             reason = self._channels.handshakes.problem_of([address]) or reason
             logger.warning("disconnected from node %s, trying the next: %s", address, reason)
             self._failures += 1
+            if self._failures >= len(self.nodes):
+                self.nodes = list(dict.fromkeys([*self.nodes, *known_members(self._seeds)]))
             # A reset shows that the address is reachable, which the others may not be.
             if not stream.was_reset or self._failures > MAX_RESETS_AT_ADDRESS:
                 address = self._rotation.next(self.nodes)
@@ -196,9 +199,9 @@ class NodeStream:
         try:
             channel = self._standbys.take(stream.address) or self._open(stream.address)
         except RefusedError as error:
-            if self._short_lease_seconds is None:
+            if self._short_lease_seconds is None and stream.address in self._seeds:
                 raise
-            # Its certificate is being renewed.
+            # Its certificate is being renewed, or the token is allowed only for the seeds.
             return str(error)
         # An attempt in the background outlasts the timeout of this stream.
         channel.connect()
@@ -274,6 +277,7 @@ class NodeStream:
         # The node lists itself first, perhaps by another name. It must not be the next one tried.
         own_address, *others = welcome.nodes or [stream.address]
         self.nodes = list(dict.fromkeys([stream.address, *others, own_address, *self._seeds]))
+        remember_members(self._seeds, welcome.nodes)
         self._rotation.reached(stream.address)
         self._standbys.record_welcome(list(welcome.nodes))
         for address in self.nodes:

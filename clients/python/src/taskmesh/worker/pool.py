@@ -19,7 +19,9 @@ from ..errors import invalid, is_retryable
 from ..gen.task_log_pb2 import TaskLogLine
 from ..gen.worker_service_pb2 import TaskReport
 from ..steps.run import UNDOABLE_GRACE_SECONDS
+from ..transport.dial import seeds_of
 from ..transport.forks import close_on_fork
+from ..transport.known_members import known_members
 from .attempt import LEASE_EXPIRED, Attempt, Outcome, failed_outside_handler, notify_middleware
 from .lease import Lease
 from .pool_child import DEADLINE_FORMAT, DEADLOCK_FRAME, LENGTH_FORMAT, AppLocation, frame, serve
@@ -46,7 +48,7 @@ class Child:
         self.is_killed = self._is_ready = self._has_request = self._is_in_undoable_step = False
         self._kill_timer: asyncio.TimerHandle | None = None
 
-    async def run(self, attempt: Attempt, lease: Lease) -> Outcome | None:
+    async def run(self, attempt: Attempt, lease: Lease, seeds: list[str]) -> Outcome | None:
         """Returns None if the attempt may no longer start. Raises OSError if the process exits."""
         if not self._is_ready:
             await self._receive()
@@ -54,7 +56,8 @@ class Child:
         if not attempt.begin():
             return None
         self.kill_at(lease.expires_at)
-        request = frame((attempt.assigned.SerializeToString(), attempt.process_start_limit()))
+        task = attempt.assigned.SerializeToString()
+        request = frame((task, attempt.process_start_limit(), seeds, known_members(seeds)))
         await asyncio.get_running_loop().sock_sendall(self._socket, request)
         self._has_request = True
         if attempt.current.is_draining():
@@ -145,7 +148,7 @@ class ProcessPool:
     ) -> None:
         if sys.platform == "win32":
             raise invalid("pool", 'must be "thread" on Windows')
-        self._app = app
+        self._app, self._seeds = app, seeds_of(app.nodes)
         self._location, self._lease = AppLocation.of(app), lease
         self._max_tasks = max_tasks or math.inf
         self._max_bytes = (max_memory_mb or math.inf) * 1_048_576
@@ -205,7 +208,7 @@ class ProcessPool:
         self._busy[child] = attempt
         attempt.interrupt = child.interrupt
         try:
-            outcome = await child.run(attempt, self._lease)
+            outcome = await child.run(attempt, self._lease, self._seeds)
         except OSError:
             # A process killed for a lost lease has not failed.
             attempt.current.saw_cancellation = attempt.is_stopped or not self._lease.is_held

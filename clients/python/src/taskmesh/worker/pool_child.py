@@ -26,6 +26,7 @@ from ..gen.external_worker_service_pb2 import TaskToRun
 from ..gen.worker_service_pb2 import TaskReport
 from ..steps.current_task import CurrentTask, TaskLogHandler
 from ..transport import forks
+from ..transport.known_members import remember_members
 from ..transport.writer import Writer
 from .attempt import UNSTARTED, Outcome, current_task_of, failed_outside_handler, run_function
 
@@ -133,7 +134,9 @@ def serve(
         while header := requests.read(LENGTH_FORMAT.size):
             if header == DEADLOCK_FRAME:
                 continue  # Its task has finished.
-            request, start_limit = pickle.loads(requests.read(*LENGTH_FORMAT.unpack(header)))
+            data = requests.read(*LENGTH_FORMAT.unpack(header))
+            request, start_limit, seeds, members = pickle.loads(data)
+            remember_members(seeds, members)
             run(app, TaskToRun.FromString(request), start_limit, updates)
 
 
