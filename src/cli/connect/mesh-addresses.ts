@@ -63,6 +63,17 @@ function adminAddresses(config: Config, folder: string): readonly string[] {
   });
 }
 
+/** The machines that `init` was last given. Empty unless this is the config of an admin folder. */
+export function listedMachines({
+  config,
+  file,
+}: LoadedConfig): { readonly id: string | undefined; readonly host: string }[] {
+  if (file === undefined || !existsSync(path.join(path.dirname(file), NODES_FILE))) return [];
+  const ids = new Map(machineGateways(config).map((one) => [firstHostOf(one.certificate), one.id]));
+  const addresses = adminAddresses(config, path.dirname(file)).map(toHostPort);
+  return addresses.map(({ host }) => ({ id: ids.get(host), host }));
+}
+
 /** The certificate file of each machine's gateway. Only an admin folder has any. */
 export function machineGateways({ tls: { folder } }: Config): MachineGateway[] {
   if (folder === undefined || !existsSync(folder)) return [];

@@ -16,6 +16,8 @@ export interface ReadinessInput {
   /** Undefined if no leader responded. */
   readonly leader: ListWorkersResponse | undefined;
   readonly redis: RedisTopology;
+  /** The nodes in the registry, which includes those that are asking to join. */
+  readonly registered: readonly { readonly id: string }[];
   /** `nodes.voters` */
   readonly wantedVoters: number;
 }
@@ -25,7 +27,7 @@ export function assessReadiness(input: ReadinessInput): Readiness {
   return { ready: reasons.length === 0, reasons };
 }
 
-function reasonsOf({ cluster, leader, redis, wantedVoters }: ReadinessInput): string[] {
+function reasonsOf({ cluster, leader, redis, registered, wantedVoters }: ReadinessInput): string[] {
   if (cluster === undefined) return ["no node of the mesh responded in time"];
   const faults = faultsOf(cluster).map(({ message }) => message);
   if (cluster.leaderId === "") return ["the mesh has no leader", ...faults];
@@ -36,7 +38,10 @@ function reasonsOf({ cluster, leader, redis, wantedVoters }: ReadinessInput): st
   const own = [...(redisState === "" ? [] : [redisState]), ...faults];
   // The other checks would only repeat a fault in vaguer words. They cover nodes that report nothing.
   if (own.length > 0) return own;
-  return [...memberReasons(cluster, leader, wantedVoters), ...redisReasons(redis)];
+  const joining = registered
+    .filter(({ id }) => !cluster.members.some((member) => member.id === id))
+    .map(({ id }) => `node ${id} has not joined yet`);
+  return [...joining, ...memberReasons(cluster, leader, wantedVoters), ...redisReasons(redis)];
 }
 
 function memberReasons(

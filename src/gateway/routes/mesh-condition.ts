@@ -36,6 +36,7 @@ export async function readCondition(
     (host) => machines.find(({ addresses }) => addresses.includes(host))?.host ?? host,
   );
   const isContainerized = runsInContainer(process.env);
+  const [registered, wantedVoters] = [directory.records(), config.nodes.voters];
   const report = {
     ...healthReport({
       cluster,
@@ -44,7 +45,7 @@ export async function readCondition(
       certificateProblem: certificates?.problem ?? access?.problem,
     }),
     faultTolerance: assessFaultTolerance({ cluster, redis, isContainerized }),
-    readiness: assessReadiness({ cluster, leader, redis, wantedVoters: config.nodes.voters }),
+    readiness: assessReadiness({ cluster, leader, redis, registered, wantedVoters }),
   };
   return { report, redis, machineCount: cluster && machineCountOf(cluster) };
 }

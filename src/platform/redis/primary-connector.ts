@@ -8,7 +8,7 @@ import type { HostPort } from "../../contract/input/host-port.js";
 import { SingleFlight } from "../collections/single-flight.js";
 import { resolveInAdvance } from "../network/host-addresses.js";
 import { createClient, tlsOptionsFor } from "./client.js";
-import type { SentinelGroup } from "./endpoint.js";
+import { type SentinelGroup, toHostPort } from "./endpoint.js";
 import { probeWhenIdle } from "./idle-probe.js";
 import {
   addressText,
@@ -45,6 +45,11 @@ export interface PrimaryInUse {
 
 const watches = new WeakMap<SentinelGroup, PrimaryWatch>();
 
+/** The configured Sentinels, which may all have been replaced, and those that this process is connected to. */
+export function knownSentinels(group: SentinelGroup): readonly HostPort[] {
+  return [...group.sentinels, ...(watches.get(group)?.connectedSentinels ?? [])];
+}
+
 /** Shared by the connections to one endpoint. It is connected to the Sentinels while it has listeners. */
 class PrimaryWatch {
   readonly #group: SentinelGroup;
@@ -56,6 +61,12 @@ class PrimaryWatch {
   constructor(group: SentinelGroup, timeoutMs: number) {
     this.#group = group;
     this.#timeoutMs = timeoutMs;
+  }
+
+  get connectedSentinels(): readonly HostPort[] {
+    return [...this.#sentinels].flatMap(([address, { subscriber }]) =>
+      subscriber.status === "ready" ? toHostPort(address) : [],
+    );
   }
 
   /** Returns a function that unsubscribes. */

@@ -5,6 +5,7 @@ import type { HostPort } from "../../contract/input/host-port.js";
 import { createClient } from "./client.js";
 import { isCluster } from "./cluster.js";
 import type { RedisAddress, RedisEndpoint, SentinelGroup } from "./endpoint.js";
+import { knownSentinels } from "./primary-connector.js";
 import { addressText, fieldOf, sentinelEndpoint, serverEndpoint } from "./sentinel.js";
 
 /** How long a read waits for a server. */
@@ -85,7 +86,7 @@ export class TopologyReader {
     for (const { client } of this.#connections.values()) client.disconnect();
   }
 
-  /** Starts from the configured Sentinels, and visits every Sentinel and server that any of them knows. */
+  /** Starts from the known Sentinels, and visits every Sentinel and server that any of them knows. */
   async #readGroup(group: SentinelGroup): Promise<RedisTopology> {
     const { name } = group;
     const sentinels = new Map<string, SentinelView>();
@@ -111,7 +112,7 @@ export class TopologyReader {
         ...[view.primary, ...view.replicas].filter(isNew).map(visitServer),
       ]);
     };
-    await Promise.all(group.sentinels.filter(isNew).map(visitSentinel));
+    await Promise.all(knownSentinels(group).filter(isNew).map(visitSentinel));
     if (sentinels.size === 0) return { kind: "unreadable", reason: failures.sort().join("; ") };
     // The configuration may use another name for a Sentinel than the one that it announces.
     const announced = [...sentinels.values()].flatMap(({ peers }) => peers);

@@ -6,7 +6,8 @@ import {
 import { assessReadiness, type ReadinessInput } from "../../../src/gateway/overview/readiness.js";
 import { WorkerState } from "../../../src/gen/mesh/v1/cluster_service.js";
 import { configSchema } from "../../../src/platform/config/schema.js";
-import { endpointOf } from "../../../src/platform/redis/endpoint.js";
+import { endpointOf, type SentinelGroup } from "../../../src/platform/redis/endpoint.js";
+import { knownSentinels, PrimaryConnector } from "../../../src/platform/redis/primary-connector.js";
 import { TopologyReader } from "../../../src/platform/redis/topology.js";
 import { TestCertificates } from "../../support/certificates.js";
 import { RedisServer } from "../../support/redis-server.js";
@@ -91,6 +92,7 @@ describe("readiness", () => {
     ["a fault that has just begun", withFaults("abc", "n1 redis"), /^n1 redis$/],
     ["a dead node", { cluster: clusterOn("abc", "c") }, /^node n2 is not reachable$/],
     ["a detached node", { leader: attached(WorkerState.LOST) }, /^node n2 has not attached/],
+    ["a new machine", { cluster: clusterOn("ab") }, /^node n2 has not joined yet$/],
     ["a new disk", withLearner, /^node n2 is not a voter yet$/],
     ["a drained node", { ...withLearner, leader: attached(WorkerState.DRAINED) }, /^$/],
     [
@@ -108,7 +110,7 @@ describe("readiness", () => {
     ["a leader that replays", { leader: undefined }, /^the leader is not serving yet$/],
   ])("%s", (_, input, expected) => {
     const defaults = { cluster: clusterOn("abc"), leader: attached(WorkerState.ACTIVE) };
-    const state = { ...defaults, redis: GROUP, wantedVoters: 3, ...input };
+    const state = { ...defaults, redis: GROUP, registered: members, wantedVoters: 3, ...input };
 
     const { ready, reasons } = assessReadiness(state as unknown as ReadinessInput);
 
@@ -241,6 +243,26 @@ describe("reading Redis", () => {
       await expect.poll(async () => verdictOf({ redis: await reader.read() })).toMatch(expected);
     }
   });
+
+  it("follows a group whose configured Sentinel has been replaced", async () => {
+    const primary = await start({});
+    const sentinel = [`sentinel monitor tasks 127.0.0.1 ${primary.port} 2`];
+    const original = await start({ sentinel });
+    const redis = { sentinels: [`127.0.0.1:${original.port}`], name: "tasks" };
+    const group = endpointOf(configSchema.parse({ redis })) as SentinelGroup;
+    const [connector, reader] = [new PrimaryConnector(group, 5_000), new TopologyReader(group)];
+    onTestFinished(() => connector.close());
+    onTestFinished(() => reader.close());
+    const poll = { timeout: 60_000 };
+
+    const { port } = await start({ sentinel });
+    await expect
+      .poll(() => knownSentinels(group), poll)
+      .toContainEqual({ host: "127.0.0.1", port });
+    await original.kill();
+
+    await expect.poll(() => reader.read(), poll).toMatchObject({ sentinels: [{ port }] });
+  }, 120_000);
 
   // Only Linux routes all of 127.0.0.0/8.
   it.runIf(process.platform === "linux")(

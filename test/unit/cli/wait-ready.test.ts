@@ -1,7 +1,12 @@
 // Tests `status --wait-ready` against scripted gateways.
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { waitUntilReady } from "../../../src/cli/commands/cluster/wait-ready.js";
 import { gatewayClient } from "../../../src/tooling/gateway-client.js";
+import { configOf } from "../../../src/cli/context.js";
+import { writeDeployment } from "../../../src/cli/init/deployment.js";
 
 const READY = { readiness: { ready: true, reasons: [] } };
 const waiting = (reason: string) => ({ readiness: { ready: false, reasons: [reason] } });
@@ -50,6 +55,37 @@ test("asks an upgraded machine if the gateway is older", async () => {
   );
 
   expect(gateway.url).toBe("https://[::1]:5000");
+});
+
+test("waits for the machines that init has added, although the mesh reports that it is ready", async () => {
+  const directory = mkdtempSync(path.join(tmpdir(), "taskmesh-ready-"));
+  onTestFinished(() => rmSync(directory, { recursive: true }));
+  const init = (...hosts: string[]) =>
+    writeDeployment({ directory, hosts, mesh: undefined, redisUrl: undefined, refresh: false });
+  const configIn = (folder: string) =>
+    configOf({ config: path.join(directory, folder, "cluster.config.json") });
+  const wait = (loaded: ReturnType<typeof configOf>, hosts: Record<string, string>) => {
+    const members = Object.entries(hosts).map(([id, host]) => ({ id, address: `${host}:50051` }));
+    return waitUntilReady(
+      gatewayWith(() => ({ ...READY, members })),
+      0,
+      loaded,
+    );
+  };
+  await init("a");
+  await init("a", "b", "c");
+  const text = readFileSync(path.join(directory, "application/connection-string.txt"), "utf8");
+  const copies = [configIn("n2"), configOf({ connectionString: text.trim() })];
+  const admin = configIn("admin");
+
+  await expect(wait(admin, { n1: "a" })).rejects.toThrow(/b has not joined.*c has not joined/);
+  for (const copy of copies)
+    await expect(wait(copy, { n1: "a", n2: "b" })).rejects.toThrow("only 2 of 3 machines");
+
+  await init("a", "b", "d");
+  await expect(wait(admin, { n1: "a", n2: "b", n3: "c" })).rejects.toThrow(": d has not joined");
+  // The copies still name c, and n2 advertises another address.
+  await Promise.all([admin, ...copies].map((one) => wait(one, { n1: "a", n2: "nat", n4: "d" })));
 });
 
 test.each([

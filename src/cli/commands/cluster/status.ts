@@ -22,6 +22,7 @@ import {
   callGateway,
   clientCommand,
   type ClientOptions,
+  configOf,
   durationParser,
   gatewayOf,
 } from "../../context.js";
@@ -72,7 +73,9 @@ async function showOnce(options: StatusOptions): Promise<void> {
   if (timeout !== undefined && !waitReady) throw usageError("--timeout requires --wait-ready");
   const gateway = gatewayOf(options);
   const meshStatus = await fetchStatus(
-    waitReady ? await waitUntilReady(gateway, timeout ?? READY_TIMEOUT_MS) : gateway,
+    waitReady
+      ? await waitUntilReady(gateway, timeout ?? READY_TIMEOUT_MS, configOf(options))
+      : gateway,
   );
   printOutput(options, meshStatus, () => statusLines(meshStatus));
   if (meshStatus.health.status === "unhealthy") throw new ExitError("the mesh is unhealthy");

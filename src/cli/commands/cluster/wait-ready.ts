@@ -5,6 +5,9 @@ import { parseHostPort } from "../../../contract/input/host-port.js";
 import type { ClusterJson } from "../../../contract/resources/cluster.js";
 import type { HealthReport } from "../../../contract/resources/overview.js";
 import { type GatewayClient, gatewayClient, objectsOf } from "../../../tooling/gateway-client.js";
+import { listedMachines } from "../../connect/mesh-addresses.js";
+import { gatewayHostsOf } from "../../connect/named-mesh.js";
+import type { configOf } from "../../context.js";
 import { ExitError, exitLineOf } from "../../../tooling/exit.js";
 import { printError } from "../../terminal/output.js";
 
@@ -15,6 +18,10 @@ const STEADY_MS = 1_500;
 const PROGRESS_EVERY_MS = 5_000;
 /** Waiting does not fix these. */
 const PERMANENT_FAILURE = /\((401|403|404)\)$/;
+/** The fewest machines that `init` accepts, other than one. */
+const SMALLEST_GROUP = 3;
+
+type Loaded = ReturnType<typeof configOf>;
 
 /**
  * Prints what it is waiting for. The gateway itself may be restarting.
@@ -24,6 +31,7 @@ const PERMANENT_FAILURE = /\((401|403|404)\)$/;
 export async function waitUntilReady(
   first: GatewayClient,
   timeoutMs: number,
+  loaded?: Loaded,
 ): Promise<GatewayClient> {
   const deadlineMs = performance.now() + timeoutMs;
   const printWait = waitPrinter();
@@ -33,6 +41,7 @@ export async function waitUntilReady(
     let reasons: readonly string[];
     try {
       ({ gateway, reasons } = await readReadiness(gateway));
+      if (reasons.length === 0 && loaded) reasons = await missingMachines(gateway, loaded);
     } catch (error) {
       const line = exitLineOf(error);
       if (line === undefined || PERMANENT_FAILURE.test(line)) throw error;
@@ -71,6 +80,22 @@ async function readReadiness(
   });
   const reason = `the gateway at ${gateway.url} runs an older release, and no upgraded one responds: specify one with --url`;
   return (await Promise.all(others)).find(Boolean) ?? { gateway, reasons: [reason] };
+}
+
+/**
+ * The mesh knows nothing of a new machine until it runs, but the caller's configuration does. Only the admin folder
+ * is always current. Other lists may name machines that have left, so they show only that there are several.
+ */
+async function missingMachines(gateway: GatewayClient, loaded: Loaded): Promise<string[]> {
+  const { connection, redis } = loaded.config;
+  const members = objectsOf((await gateway.call<ClusterJson>("/cluster")).members);
+  const named = connection ? gatewayHostsOf(connection) : redis.supervised ? redis.sentinels : [];
+  if (named.length >= SMALLEST_GROUP && members.length < SMALLEST_GROUP)
+    return [`only ${members.length} of ${named.length} machines have joined`];
+  const joined = members.flatMap(({ id, address }) => [id, parseHostPort(address)?.host]);
+  return (connection ? [] : listedMachines(loaded))
+    .filter(({ host, id = host }) => !joined.includes(id) && !joined.includes(host))
+    .map(({ host }) => `${host} has not joined: start it, or run taskmesh init without it`);
 }
 
 function waitPrinter(): (text: string) => void {
