@@ -28,7 +28,7 @@ import type { TestTokens } from "./tokens.js";
 import { waitFor } from "./wait-for.js";
 
 /** Ports reserved for nodes that a test starts later. */
-const SPARE_NODES = 3;
+const SPARE_NODES = 5;
 /** Seed for packet loss. */
 const SEED = 1;
 
