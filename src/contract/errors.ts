@@ -112,3 +112,8 @@ export function attemptFinishedError(taskId: string, fence: number): QueueError 
   const message = `task ${taskId} has no running attempt with fence ${fence}: stop its handler`;
   return new QueueError("already_ended", message, { field: "fence" });
 }
+
+/** A task that is hidden from the caller must get the same error as one that does not exist. */
+export function taskNotFound(id: string): QueueError {
+  return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
+}

@@ -558,7 +558,7 @@ function hasSameTail(one: Task, other: Task): boolean {
   );
 }
 
-function isSameBackoff(one: Backoff | undefined, other: Backoff | undefined): boolean {
+export function isSameBackoff(one: Backoff | undefined, other: Backoff | undefined): boolean {
   return (
     one?.type === other?.type &&
     one?.delayMs === other?.delayMs &&

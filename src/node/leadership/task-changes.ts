@@ -10,7 +10,7 @@ import type {
   EditTaskRequest,
   RetryTaskRequest,
 } from "../../gen/mesh/v1/task_service.js";
-import { QueueError, requireThat } from "../../contract/errors.js";
+import { QueueError, requireThat, taskNotFound } from "../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import type { OperationResponse, OperationReader } from "../../queue/redis/operation-reader.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
@@ -23,12 +23,7 @@ import { checkFromStep } from "../../queue/task/step-rules.js";
 import { asUnavailable } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "../context/leadership-tracker.js";
 import { requireVersion5 } from "../../contract/input/mesh-versions.js";
-import {
-  inferRejection,
-  notFound,
-  type RejectedChange,
-  rejectionError,
-} from "./task-rejections.js";
+import { inferRejection, type RejectedChange, rejectionError } from "./task-rejections.js";
 import { REJECTION } from "../../queue/redis/records/layouts.js";
 
 /**
@@ -128,7 +123,7 @@ export class TaskChanges {
     const dataOwner = state && inputContext(definitionOf(state), FIELD.data).owner;
     const rejection = state && pastDeadlineError(state, request, values.runAtMs);
     const { known } = await (dataOwner === undefined || rejection !== undefined
-      ? operations.reject(operation, rejection ?? notFound(id))
+      ? operations.reject(operation, rejection ?? taskNotFound(id))
       : operations.run(
           operation,
           {

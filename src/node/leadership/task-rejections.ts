@@ -1,5 +1,5 @@
 // Turns the reasons for which Redis rejects a change to one task into errors.
-import { QueueError } from "../../contract/errors.js";
+import { QueueError, taskNotFound } from "../../contract/errors.js";
 import { isTerminal } from "../../contract/resources/task.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { OperationResponse, Rejection } from "../../queue/redis/operation-reader.js";
@@ -14,10 +14,6 @@ export interface RejectedChange {
   readonly hasData?: boolean;
 }
 
-export function notFound(id: string): QueueError {
-  return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
-}
-
 export function rejectionError(
   rejection: Rejection,
   { action, id, fromStep = "" }: RejectedChange,
@@ -27,7 +23,7 @@ export function rejectionError(
   const other = holder === undefined ? "another unfinished task" : `unfinished task ${holder}`;
   switch (rejection) {
     case REJECTION.NO_TASK:
-      return notFound(id);
+      return taskNotFound(id);
     case REJECTION.FINISHED:
       return new QueueError(
         "already_ended",
@@ -81,7 +77,7 @@ export function rejectionError(
       );
     // A cancellation reports this only if the task has been removed since.
     case REJECTION.ROLLING_BACK:
-      return notFound(id);
+      return taskNotFound(id);
     case REJECTION.STILL_NEEDED:
       return new QueueError(
         "not_deletable",

@@ -29,7 +29,12 @@ import type {
   ListTaskLogsRequest,
   ListTaskLogsResponse,
 } from "../../gen/mesh/v1/task_log.js";
-import { attemptFinishedError, QueueError, requireThat } from "../../contract/errors.js";
+import {
+  attemptFinishedError,
+  QueueError,
+  requireThat,
+  taskNotFound,
+} from "../../contract/errors.js";
 import { MAX_APPENDED_LENGTH, MAX_APPENDED_LINES } from "../../contract/jobs.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import {
@@ -47,7 +52,6 @@ import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.j
 import { taskFromLog } from "../../queue/task/task-from-log.js";
 import { NodeStopped, NoLeader, type RaftNode } from "../../raft/index.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
-import { taskNotFound } from "../api/scoping/caller.js";
 import { VERSION_6 } from "../../contract/input/mesh-versions.js";
 import { checkFromStep, undoUnsupportedError } from "../../queue/task/step-rules.js";
 import { publicPage } from "./step-listing.js";

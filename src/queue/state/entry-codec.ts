@@ -1,6 +1,6 @@
 // Encodes and decodes the commands of a log entry. Decoding needs nothing but the entry itself.
+import { isSameBackoff } from "../../contract/resources/task.js";
 import { type Assignment, type Command, CommandBatch } from "../../gen/mesh/v1/command.js";
-import type { Backoff } from "../../gen/mesh/v1/task.js";
 import { WireReader } from "../../wire/reader.js";
 
 /** The fields that `Assignment.like_previous` omits, at their defaults. Part of the log format. */
@@ -81,14 +81,5 @@ function hasSameSharedFields(a: SharedFields, b: SharedFields): boolean {
     a.timeoutMs === b.timeoutMs &&
     a.requires.length === b.requires.length &&
     a.requires.every((label, index) => label === b.requires[index])
-  );
-}
-
-function isSameBackoff(a: Backoff | undefined, b: Backoff | undefined): boolean {
-  return (
-    a?.type === b?.type &&
-    a?.delayMs === b?.delayMs &&
-    a?.maxMs === b?.maxMs &&
-    a?.jitter === b?.jitter
   );
 }

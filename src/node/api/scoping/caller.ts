@@ -7,7 +7,7 @@ import type { Task } from "../../../gen/mesh/v1/task.js";
 import { TaskFilter } from "../../../gen/mesh/v1/task_selection.js";
 import type { Writer } from "../../../gen/mesh/v1/writer.js";
 import { DEFAULT_QUEUE, isOperationId } from "../../../contract/input/identifiers.js";
-import { QueueError } from "../../../contract/errors.js";
+import { QueueError, taskNotFound } from "../../../contract/errors.js";
 import type { CallerScope } from "../server/caller-scope.js";
 import type {
   NamesWith,
@@ -194,9 +194,4 @@ export class ScopedCaller {
 
 function includesQueue(scope: QueueScope, queue: string): boolean {
   return scope === "all" || scope.has(queue === "" ? DEFAULT_QUEUE : queue);
-}
-
-/** A hidden task gets the same error as one that does not exist. */
-export function taskNotFound(id: string): QueueError {
-  return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
 }

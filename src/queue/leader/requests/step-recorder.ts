@@ -1,7 +1,7 @@
 // Commits steps and events. Only Redis knows a task's earlier steps, so a write is normally acknowledged when
 // Redis has applied its entry and returned a verdict. If the leader has seen every step of a task, it can check
 // the limits itself and acknowledges at the commit.
-import { attemptFinishedError, QueueError } from "../../../contract/errors.js";
+import { attemptFinishedError, QueueError, taskNotFound } from "../../../contract/errors.js";
 import { notUpgraded, VERSION_6, VERSION_7 } from "../../../contract/input/mesh-versions.js";
 import {
   ITEM_CREDIT_BYTES,
@@ -303,10 +303,6 @@ function budgetOf({ reserved }: StepWrite): keyof typeof BUDGETS {
 
 function creditBytesOf(steps: readonly StepWrite[]): number {
   return steps.reduce((sum, step) => sum + ITEM_CREDIT_BYTES + stepLength(step), 0);
-}
-
-function taskNotFound(id: string): QueueError {
-  return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
 }
 
 function overLimitError(name: string, limit: string): QueueError {
