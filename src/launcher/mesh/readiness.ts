@@ -7,7 +7,8 @@ import { callUnary, type UnaryStub } from "../../rpc/transport/unary-client.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { messageOf } from "../../tooling/exit.js";
 
-const PROBE_TIMEOUT_MS = 1_000;
+/** Each check opens a connection, so giving up on a slow child would only add to its load. */
+const PROBE_TIMEOUT_MS = 5_000;
 const HEALTH_CHECK = "/grpc.health.v1.Health/Check";
 // HealthCheckResponse with status SERVING: field 1, varint, value 1.
 const SERVING = Buffer.from([0x08, 0x01]);
