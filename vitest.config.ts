@@ -1,4 +1,4 @@
-// Vitest configuration. src/bootstrap/test.mjs selects the directories of `npm test`. The other test commands
+// Vitest configuration. test/support/runner/test.mjs selects the directories of `npm test`. The other test commands
 // include test/e2e, and test/support/schedule/tiers.ts selects their files.
 import { randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";

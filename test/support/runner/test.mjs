@@ -3,8 +3,8 @@
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { constants, setPriority, tmpdir } from "node:os";
 import { join } from "node:path";
-import { runTool } from "./run-tool.mjs";
-import { packageRoot, printSetupError, setup } from "./setup.mjs";
+import { runTool } from "../../../src/bootstrap/run-tool.mjs";
+import { packageRoot, printSetupError, setup } from "../../../src/bootstrap/setup.mjs";
 
 /**
  * @typedef {{ name: string, script: string, args: readonly string[] }} Check
@@ -121,7 +121,7 @@ async function runChecks(checks) {
  */
 async function runTests(args, redisServer, isFullRun) {
   const countsFile = join(tempDir, "figures.json");
-  const reporters = ["--reporter=default", "--reporter=./src/bootstrap/figures-reporter.mjs"];
+  const reporters = ["--reporter=default", "--reporter=./test/support/runner/figures-reporter.mjs"];
   const result = await runTool(process.execPath, [VITEST, "run", ...reporters, ...args], {
     cwd: packageRoot,
     show: true,
@@ -163,7 +163,7 @@ function readCounts(file) {
 
 // Uses the built CLI to find or install a Redis server.
 async function provideRedis() {
-  const module = new URL("../../dist/launcher/redis/redis-server.js", import.meta.url);
+  const module = new URL("../../../dist/launcher/redis/redis-server.js", import.meta.url);
   const { ensureRedisServer } = await import(module.href);
   try {
     /** @type {string} */
