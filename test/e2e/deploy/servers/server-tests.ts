@@ -28,7 +28,7 @@ export function serverTests(skipReason = "") {
   });
 
   const startApplications = () =>
-    servers.startApplications({ mode: "workflows", intervalMs: 1_000 }, python.interpreter);
+    servers.startApplications({ mode: "workflows", intervalMs: 2_000 }, python.interpreter);
   const waitForNewWork = async () => {
     const nowMs = Date.now();
     await expect.poll(() => servers.journal.idleSince(nowMs), POLL).toEqual([]);

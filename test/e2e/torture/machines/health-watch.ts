@@ -2,7 +2,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Health, Servers } from "../../deploy/servers/servers.js";
 
-const POLL_MS = 500;
+/** Each request costs a process and a TLS handshake. */
+const POLL_MS = 1_000;
 
 export interface HealthSample {
   readonly host: string;
