@@ -204,6 +204,10 @@ export const CLUSTER = table<
   appliedIndex: count,
   redisAppliedIndex: count,
   members: list(MEMBER),
+  removed: texts
+    .describe("Nodes that were drained and are no longer members.")
+    .optional()
+    .from((cluster) => cluster.removed?.ids),
   links: list(LINK),
   redis: REDIS,
   counts: COUNTS,

@@ -1,4 +1,5 @@
 // Reports this node's view of the mesh: Raft, links, Redis and task counts.
+import { isExternalWorker } from "../../contract/input/identifiers.js";
 import {
   type ClusterMember,
   type GetClusterRequest,
@@ -48,6 +49,7 @@ export class ClusterView implements ClusterReads {
     const { config, meshId, raft, machine, redis } = this.#node;
     const status = raft.status();
     const counts = withoutCounts ? undefined : await unlessUnavailable(this.#counts());
+    const members = this.#members(status);
     return {
       meshName: config.mesh,
       meshId,
@@ -56,7 +58,8 @@ export class ClusterView implements ClusterReads {
       commitIndex: status.commit,
       appliedIndex: status.applied,
       redisAppliedIndex: redis.appliedWatch.appliedIndex,
-      members: this.#members(status),
+      members,
+      removed: withoutCounts ? undefined : { ids: this.#removedIds(members) },
       links: this.#links(),
       counts,
       contradictions: machine.table.conflict === undefined ? [] : [machine.table.conflict],
@@ -66,6 +69,11 @@ export class ClusterView implements ClusterReads {
       maxDataBytes: config.limits.bodyBytes,
       fitness: { findings: this.#fitness.findings(), machines: this.#fitness.machines },
     };
+  }
+
+  #removedIds(members: readonly ClusterMember[]): string[] {
+    const drained = this.#node.machine.drains.toSnapshot().map(({ nodeId }) => nodeId);
+    return drained.filter((id) => !isExternalWorker(id) && members.every((one) => one.id !== id));
   }
 
   /** Omits those whose first response to a new leader may be in flight, because these faults are remembered. */

@@ -121,9 +121,11 @@ describe("draining", { timeout: TIMEOUT_MS }, () => {
       "the node is no longer a member",
       async () => (await stateOf(node)) === undefined,
     );
+    await expect.poll(() => mesh.http.cluster()).toMatchObject({ removed: [node] });
 
     await mesh.startNode(node);
     await waitFor("the node is active again", async () => (await stateOf(node)) === "active");
+    await expect.poll(() => mesh.http.cluster()).toMatchObject({ removed: [] });
   });
 
   test("of the last active worker is rejected", async () => {

@@ -64,10 +64,14 @@ test("waits for the machines that init has added, although the mesh reports that
     writeDeployment({ directory, hosts, mesh: undefined, redisUrl: undefined, refresh: false });
   const configIn = (folder: string) =>
     configOf({ config: path.join(directory, folder, "cluster.config.json") });
-  const wait = (loaded: ReturnType<typeof configOf>, hosts: Record<string, string>) => {
+  const wait = (
+    loaded: ReturnType<typeof configOf>,
+    hosts: Record<string, string>,
+    removed: string[] = [],
+  ) => {
     const members = Object.entries(hosts).map(([id, host]) => ({ id, address: `${host}:50051` }));
     return waitUntilReady(
-      gatewayWith(() => ({ ...READY, members })),
+      gatewayWith(() => ({ ...READY, members, removed })),
       0,
       loaded,
     );
@@ -81,6 +85,9 @@ test("waits for the machines that init has added, although the mesh reports that
   await expect(wait(admin, { n1: "a" })).rejects.toThrow(/b has not joined.*c has not joined/);
   for (const copy of copies)
     await expect(wait(copy, { n1: "a", n2: "b" })).rejects.toThrow("only 2 of 3 machines");
+
+  // A machine that was drained and removed is not awaited, even if every list still names it.
+  await Promise.all([admin, ...copies].map((one) => wait(one, { n1: "a", n2: "b" }, ["n3"])));
 
   await init("a", "b", "d");
   await expect(wait(admin, { n1: "a", n2: "b", n3: "c" })).rejects.toThrow(": d has not joined");

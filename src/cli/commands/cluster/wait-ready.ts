@@ -88,13 +88,17 @@ async function readReadiness(
  */
 async function missingMachines(gateway: GatewayClient, loaded: Loaded): Promise<string[]> {
   const { connection, redis } = loaded.config;
-  const members = objectsOf((await gateway.call<ClusterJson>("/cluster")).members);
+  const { members, removed } = await gateway.call<ClusterJson>("/cluster");
+  // An older release cannot distinguish a new machine from one that was removed.
+  if (removed === undefined) return [];
   const named = connection ? gatewayHostsOf(connection) : redis.supervised ? redis.sentinels : [];
-  if (named.length >= SMALLEST_GROUP && members.length < SMALLEST_GROUP)
+  if (named.length >= SMALLEST_GROUP && members.length + removed.length < SMALLEST_GROUP)
     return [`only ${members.length} of ${named.length} machines have joined`];
   const joined = members.flatMap(({ id, address }) => [id, parseHostPort(address)?.host]);
   return (connection ? [] : listedMachines(loaded))
-    .filter(({ host, id = host }) => !joined.includes(id) && !joined.includes(host))
+    .filter(
+      ({ host, id = host }) => ![...joined, ...removed].includes(id) && !joined.includes(host),
+    )
     .map(({ host }) => `${host} has not joined: start it, or run taskmesh init without it`);
 }
 
