@@ -170,7 +170,7 @@ function printInstructions(deployment: Deployment, isRefreshed: boolean): void {
   section("Check the mesh from here", [
     `export TASKMESH_CONFIG=${shellQuote(path.resolve(admin, CONFIG_FILE))}`,
     `export TASKMESH_TOKEN_FILE=${shellQuote(path.resolve(admin, "admin.token"))}`,
-    `taskmesh status    # or log in at ${url} with that token`,
+    `taskmesh status --wait-ready    # or log in at ${url} with that token`,
   ]);
   printConnection(deployment);
 }

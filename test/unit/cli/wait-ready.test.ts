@@ -76,13 +76,18 @@ test("waits for the machines that init has added, although the mesh reports that
       loaded,
     );
   };
+  const connectionString = () =>
+    readFileSync(path.join(directory, "application/connection-string.txt"), "utf8").trim();
   await init("a");
+  const firstString = connectionString();
   await init("a", "b", "c");
-  const text = readFileSync(path.join(directory, "application/connection-string.txt"), "utf8");
-  const copies = [configIn("n2"), configOf({ connectionString: text.trim() })];
+  const copies = [configIn("n2"), configOf({ connectionString: connectionString() })];
   const admin = configIn("admin");
 
   await expect(wait(admin, { n1: "a" })).rejects.toThrow(/b has not joined.*c has not joined/);
+  const withBoth = configOf({ config: admin.file, connectionString: firstString });
+  await expect(wait(withBoth, { n1: "a" })).rejects.toThrow("b has not joined");
+  await wait(withBoth, { n1: "another-mesh" });
   for (const copy of copies)
     await expect(wait(copy, { n1: "a", n2: "b" })).rejects.toThrow("only 2 of 3 machines");
 

@@ -95,11 +95,17 @@ async function missingMachines(gateway: GatewayClient, loaded: Loaded): Promise<
   if (named.length >= SMALLEST_GROUP && members.length + removed.length < SMALLEST_GROUP)
     return [`only ${members.length} of ${named.length} machines have joined`];
   const joined = members.flatMap(({ id, address }) => [id, parseHostPort(address)?.host]);
-  return (connection ? [] : listedMachines(loaded))
+  const listed = listedMachines(loaded);
+  // A connection string can name another mesh than the admin folder does.
+  if (connection && !listed.some(({ host }) => joined.includes(host))) return [];
+  return listed
     .filter(
       ({ host, id = host }) => ![...joined, ...removed].includes(id) && !joined.includes(host),
     )
-    .map(({ host }) => `${host} has not joined: start it, or run taskmesh init without it`);
+    .map(
+      ({ host }) =>
+        `${host} has not joined: start it, or run taskmesh init with the machines that the mesh should have`,
+    );
 }
 
 function waitPrinter(): (text: string) => void {
