@@ -205,8 +205,8 @@ export const CLUSTER = table<
   redisAppliedIndex: count,
   members: list(MEMBER),
   removed: texts
-    .describe("Nodes that were drained and are no longer members.")
-    .optional()
+    .describe("Nodes that were drained and are no longer members. Null from an older node.")
+    .nullable()
     .from((cluster) => cluster.removed?.ids),
   links: list(LINK),
   redis: REDIS,

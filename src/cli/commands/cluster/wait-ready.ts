@@ -90,7 +90,7 @@ async function missingMachines(gateway: GatewayClient, loaded: Loaded): Promise<
   const { connection, redis } = loaded.config;
   const { members, removed } = await gateway.call<ClusterJson>("/cluster");
   // An older release cannot distinguish a new machine from one that was removed.
-  if (removed === undefined) return [];
+  if (!removed) return [];
   const named = connection ? gatewayHostsOf(connection) : redis.supervised ? redis.sentinels : [];
   if (named.length >= SMALLEST_GROUP && members.length + removed.length < SMALLEST_GROUP)
     return [`only ${members.length} of ${named.length} machines have joined`];

@@ -22,6 +22,9 @@ test("one machine serves the applications", async () => {
 
 test("two more have joined when the mesh is ready", async () => {
   await servers.init(["n1", "n2", "n3"]);
+  await expect(servers.asAdmin("status", "--wait-ready", "--timeout", "3s")).rejects.toThrow(
+    /not ready/,
+  );
   const ready = servers.waitUntilReady();
   for (const host of ["n2", "n3"]) {
     servers.provision(host);
