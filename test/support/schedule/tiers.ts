@@ -17,8 +17,6 @@ export const GATE = [
     "sdk/bullmq/many-workers",
     "sdk/bullmq/processes",
     "sdk/bullmq/version5/",
-    "sdk/bullmq/differential/loose-options",
-    "sdk/bullmq/differential/moved",
     "languages/python.test",
     "languages/celery-basics",
     "conformance/sdks",
@@ -37,7 +35,10 @@ const PYTHON = "clients/python/";
 
 /** The tests outside the gate, and the sources that each group exists to check. */
 export const LONG_GROUPS: Readonly<Record<string, { tests: string[]; sources: string[] }>> = {
-  bullmq: { tests: e2e("sdk/bullmq/"), sources: [...SDK, ...src("sdk/bullmq/", "queue/")] },
+  bullmq: {
+    tests: e2e("sdk/bullmq/"),
+    sources: [...SDK, ...src("sdk/bullmq/", "queue/", "migration/")],
+  },
   sdk: {
     tests: e2e(
       ...["application", "client/", "connection/", "faults", "guide", "worker/"].map(
