@@ -47,6 +47,14 @@ test("a busy node is not flooded with connections, or blamed for packet loss", a
   }
 });
 
+test("health names the busy node, and allows no loss", async () => {
+  const health = await waitFor("health names n2", async () => {
+    const response = await servers.get<Health>("n1", "/health");
+    return JSON.stringify(response).includes("node n2: it is short of CPU time") && response;
+  });
+  expect(health.faultTolerance.survivesMachineLoss).toBe("no");
+});
+
 test("the new machines elect a leader without the first, although one is busy", async () => {
   await servers.kill("n1");
   await waitFor("a new machine leads", async () =>
