@@ -14,10 +14,11 @@ export interface Timings {
   readonly waitsMs?: readonly number[];
 }
 
-interface Target {
+export interface Target {
   /** A built clone, whose SDK is used. */
   readonly checkout: string;
-  readonly connection: { readonly nodes: readonly string[] };
+  /** A mesh, or for a load with `queues`, the Redis of BullMQ's own backend. */
+  readonly connection: { readonly nodes: readonly string[] } | { readonly url: string };
   readonly databaseUrl?: string | undefined;
 }
 
@@ -51,6 +52,11 @@ export class Application {
     return this.#load.queues === undefined ? this.#runOneQueue() : this.#runManyQueues();
   }
 
+  /** With `queues`: waits for the jobs that `runSecond` has left running. */
+  async drain(): Promise<void> {
+    await this.#waitForWorkers(this.#submittedTasks);
+  }
+
   async stop(): Promise<void> {
     await Promise.all(this.programs.map((program) => program.stop()));
   }
@@ -71,14 +77,20 @@ export class Application {
       this.#request<{ callsMs: number[] }>("producer", rate),
       this.#request("bulk", bulkRate),
     ]);
+    const waitsMs = await this.#waitForWorkers(this.#submittedTasks - rate);
+    return { callsMs: sent?.callsMs ?? [], waitsMs };
+  }
+
+  /** Returns the waits of the jobs that have started since the last call. */
+  async #waitForWorkers(jobs: number): Promise<number[]> {
     const waitsMs: number[] = [];
     const hasKeptUp = async (): Promise<boolean> => {
       const workers = await this.#request<{ finished: number; waitsMs: number[] }>("worker", 0);
       waitsMs.push(...workers.flatMap((worker) => worker.waitsMs));
-      return workers.reduce((sum, one) => sum + one.finished, 0) >= this.#submittedTasks - rate;
+      return workers.reduce((sum, one) => sum + one.finished, 0) >= jobs;
     };
-    await waitFor("the workers have run the previous second's jobs", hasKeptUp, TIMEOUT_MS);
-    return { callsMs: sent?.callsMs ?? [], waitsMs };
+    await waitFor(`the workers have run ${jobs} jobs`, hasKeptUp, TIMEOUT_MS);
+    return waitsMs;
   }
 
   #request<Response>(role: string, tasks: number): Promise<Response[]> {

@@ -2,10 +2,9 @@
 // For each input line, the producer adds that many `tasks` at random times within one second, without awaiting each.
 // A worker responds immediately, with its total and with the waits of the jobs that it has started since.
 import { randomBytes, randomUUID } from "node:crypto";
-import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { pathToFileURL } from "node:url";
+import { bullmqOf } from "./bullmq-target.mjs";
 
 const BUSY_QUEUES = 3;
 const BUSY_SHARE = 0.75;
@@ -13,21 +12,9 @@ const JOB_MS = 100;
 const BULK_PAYLOAD_BYTES = 4_096;
 
 const [role, settings = ""] = process.argv.slice(2);
-/** @type {import("./cases.js").Load & { checkout: string, connection: object }} */
-const {
-  checkout,
-  connection,
-  queues = 1,
-  concurrency = 1,
-  payloadBytes = 0,
-} = JSON.parse(settings);
-/** @type {typeof import("bullmq")} */
-const { Queue, Worker, setDefaultBackendFactory } = createRequire(`${checkout}/`)("bullmq");
-/** @type {typeof import("taskmesh/bullmq")} */
-const { taskmeshBackend } = await import(
-  pathToFileURL(`${checkout}/dist/sdk/bullmq/index.js`).href
-);
-setDefaultBackendFactory(taskmeshBackend({ ...connection, timeoutMs: 60_000 }));
+/** @type {import("./cases.js").Load & import("./application.js").Target} */
+const { queues = 1, concurrency = 1, payloadBytes = 0, ...target } = JSON.parse(settings);
+const { Queue, Worker, connection } = await bullmqOf(target);
 
 const names = Array.from({ length: queues }, (_, index) => `queue-${index}`);
 let seed = 1;
@@ -65,17 +52,14 @@ async function startWorkers() {
     return sleep(JOB_MS);
   };
   const workers = names.map((name) =>
-    new Worker(name, processor, { connection: {}, concurrency }).on(
-      "completed",
-      () => (finished += 1),
-    ),
+    new Worker(name, processor, { connection, concurrency }).on("completed", () => (finished += 1)),
   );
   await Promise.all(workers.map((worker) => worker.waitUntilReady()));
   return () => ({ finished, waitsMs: waitsMs.splice(0) });
 }
 
 async function startProducer() {
-  const all = names.map((name) => new Queue(name, { connection: {} }));
+  const all = names.map((name) => new Queue(name, { connection }));
   await Promise.all(all.map((queue) => queue.waitUntilReady()));
   const text = randomText(payloadBytes);
   const add = async () => {
@@ -94,7 +78,7 @@ async function startProducer() {
 
 /** Fills a queue that has no worker, with one call per input line. */
 async function startBulk() {
-  const queue = new Queue("bulk", { connection: {} });
+  const queue = new Queue("bulk", { connection });
   await queue.waitUntilReady();
   const job = { name: "job", data: { text: randomText(BULK_PAYLOAD_BYTES) } };
   return async (/** @type {number} */ tasks) => {
