@@ -56,6 +56,14 @@ it("the IDs of removed tasks share a key until it is full, and last two minutes"
   expect(await listsAt(AT_MS + 120_000)).toEqual([]);
 });
 
+it("a rule of Expire does not count what an earlier rule has removed", async () => {
+  await log.append([submit("a", "b", "c"), cancel("a", "b", "c")]);
+
+  await log.append(expire(10, rule(TaskStatus.CANCELLED, 0, 2), rule(TaskStatus.CANCELLED, 0, 1)));
+
+  expect(await idsWithStatus(TaskStatus.CANCELLED)).toEqual(["c"]);
+});
+
 describe("drop", () => {
   it("removes only dead tasks, with all their keys", async () => {
     await log.append([

@@ -1,4 +1,5 @@
--- Writes the changed tasks of the working set and moves them between the status sets.
+-- Writes the changed tasks of the working set and moves them between the status sets. A script flushes once, at
+-- its end, unless a command has to read one of these sets.
 --- @uses backlog-index.lua: backlog_member, blocks_key, order_members, order_prefix
 --- @uses before-images.lua: save_images
 --- @uses counts.lua: count_transition, write_counts
@@ -8,10 +9,13 @@
 --- @uses options.lua: family_of, has_due_time, index_options, is_awaited, is_held, retention_of
 --- @uses state.lua: FINISHED_INDEX, STATUS_INDEX, pack_state, queue_of
 --- @uses working-set.lua: add, argument_lists, call_in_chunks, changed, is_changed, stored_status, tasks
---- @defines flush, unindex_finished
+--- @defines flush, unindex
 
-local flush, unindex_finished
+local flush, unindex
 do
+  -- What the next flush writes. Between flushes, only removals add to these.
+  local adds, removes, changed_lanes, lanes_with_new_tasks = argument_lists(), argument_lists(), {}, {}
+
   -- Caches the key of each lane for the duration of a batch.
   local lane_keys = {}
 
@@ -47,96 +51,130 @@ do
     end
   end
 
-  local function replace_member(adds, removes, old, new)
+  local function replace_member(old, new)
     if old == new then return end
     if old then add(removes.of(KEY.LISTED), old) end
     if new then add(adds.of(KEY.LISTED), "0", new) end
   end
 
-  function unindex_finished(removes, id, state, status)
+  local function unindex_finished(id, state, status)
     local key, _, queue_set = retention_of(state, status)
     add(removes.of(key), id)
     if queue_set then add(removes.of(queue_set), id) end
   end
 
+  -- Takes a task out of the sets of its stored status, or records that it is new.
+  local function leave_status(id, state, before)
+    if not before then
+      lanes_with_new_tasks[state[LANE]] = true
+      return
+    end
+    local key = status_set_of(state, before)
+    add(removes.of(key), id)
+    if before == PENDING then
+      changed_lanes[key] = true
+      add(removes.of(KEY.BACKLOG), backlog_member(id, state, state.indexed_place or state[SEQUENCE]))
+    elseif before == SCHEDULED then
+      add(removes.of(KEY.DUE), id)
+    elseif before ~= RUNNING then
+      unindex_finished(id, state, before)
+      if before == COMPLETED then add(removes.of(KEY.HELD), id) end
+    end
+  end
+
+  -- Drops a task from the working set, and at the next flush from the sets that are derived from its status. A flush
+  -- removes members before it adds any, so a new task may take the ID meanwhile.
+  function unindex(id)
+    local state, before = tasks[id], stored_status[id]
+    count_transition(state, before, nil)
+    leave_status(id, state, before)
+    if before then add(removes.of(KEY.ALL), id) end
+    if state.listing then
+      listings.depart(state)
+      replace_member(before and state.indexed_member, nil)
+      replace_member(before and state.indexed_blocker, nil)
+    end
+    local prefix = before and not FINISHED_INDEX[before] and order_prefix(state)
+    if prefix then add(removes.of(KEY.KEY_ORDER), order_members(id, state, prefix)) end
+    tasks[id], stored_status[id] = false, nil
+  end
+
+  local function index_task(id, state, before)
+    local status, sequence = state[STATUS], state[SEQUENCE]
+    if before ~= status then
+      count_transition(state, before, status)
+      leave_status(id, state, before)
+      if not before then add(adds.of(KEY.ALL), sequence, id) end
+      local key = status_set_of(state, status)
+      add(adds.of(key), sequence, id)
+      if status == PENDING then
+        changed_lanes[key] = true
+        add(adds.of(KEY.BACKLOG), "0", backlog_member(id, state))
+      end
+    elseif status == PENDING and state.listing and state.listing[LISTING.PLACE] ~= state.indexed_place then
+      add(removes.of(KEY.BACKLOG), backlog_member(id, state, state.indexed_place or sequence))
+      add(adds.of(KEY.BACKLOG), "0", backlog_member(id, state))
+    end
+    if state.listing then
+      local old_member, old_blocker = before and state.indexed_member, before and state.indexed_blocker
+      listings.remember(id, state)
+      replace_member(old_member, state.indexed_member)
+      replace_member(old_blocker, state.indexed_blocker)
+    end
+    local prefix = not (before == PENDING and status == RUNNING) and order_prefix(state)
+    if prefix then
+      local own, shared = order_members(id, state, prefix)
+      if blocks_key(state) then
+        add(adds.of(KEY.KEY_ORDER), "0", own)
+        if shared then add(adds.of(KEY.KEY_ORDER), "0", shared) end
+      else
+        add(removes.of(KEY.KEY_ORDER), own, shared)
+      end
+    end
+    if FINISHED_INDEX[status] then
+      local held = state[OPTIONS] ~= "" and is_held(state)
+      if not held then
+        local key, score, queue_set = retention_of(state, status)
+        add(adds.of(key), time_text(score), id)
+        if queue_set then add(adds.of(queue_set), time_text(state[FINISHED_AT]), id) end
+      elseif before == status then
+        unindex_finished(id, state, status)
+      end
+      -- An older release finds awaited tasks in SETTLING.
+      if held and status == COMPLETED and not is_awaited(state) then
+        add(adds.of(KEY.HELD), sequence, id)
+      elseif before == COMPLETED then
+        add(removes.of(KEY.HELD), id)
+      end
+    end
+    if state[OPTIONS] ~= "" then
+      index_options(id, state, before)
+      local family = not before and family_of(state)
+      if family and family[FAMILY.PARENT] ~= "" then
+        add(adds.of(KEY.CHILDREN_OF .. family[FAMILY.PARENT]), sequence, id)
+      end
+    end
+    if status == SCHEDULED and has_due_time(state) then
+      add(adds.of(KEY.DUE), time_text(state[RUN_AT]), id)
+    elseif status == SCHEDULED and before == SCHEDULED then
+      add(removes.of(KEY.DUE), id)
+    end
+  end
+
   function flush()
-    if #changed == 0 then return write_counts() end
-    local writes, adds, removes, changed_lanes, lanes_with_new_tasks = {}, argument_lists(), argument_lists(), {}, {}
-    for n, id in ipairs(changed) do
-      local state, before = tasks[id], stored_status[id]
-      local status, sequence = state[STATUS], state[SEQUENCE]
-      writes[2 * n - 1], writes[2 * n] = KEY.STATE .. id, pack_state(state)
-      if before ~= status then
-        count_transition(state, before, status)
-        if before then
-          local key = status_set_of(state, before)
-          add(removes.of(key), id)
-          if before == PENDING then changed_lanes[key] = true end
-        else
-          lanes_with_new_tasks[state[LANE]] = true
-          add(adds.of(KEY.ALL), sequence, id)
-        end
-        local key = status_set_of(state, status)
-        add(adds.of(key), sequence, id)
-        if status == PENDING then changed_lanes[key] = true end
+    if #changed == 0 and #removes.keys == 0 then return write_counts() end
+    local writes, count = {}, 0
+    for n = 1, #changed do
+      local id = changed[n]
+      local state = tasks[id]
+      if state then
+        writes[count + 1], writes[count + 2], count = KEY.STATE .. id, pack_state(state), count + 2
+        index_task(id, state, stored_status[id])
+        stored_status[id] = state[STATUS]
       end
-      if before ~= status or (state.listing and state.listing[LISTING.PLACE] ~= state.indexed_place) then
-        if before == PENDING then
-          add(removes.of(KEY.BACKLOG), backlog_member(id, state, state.indexed_place or sequence))
-        end
-        if status == PENDING then add(adds.of(KEY.BACKLOG), "0", backlog_member(id, state)) end
-      end
-      if state.listing then
-        local old_member, old_blocker = before and state.indexed_member, before and state.indexed_blocker
-        listings.remember(id, state)
-        replace_member(adds, removes, old_member, state.indexed_member)
-        replace_member(adds, removes, old_blocker, state.indexed_blocker)
-      end
-      local prefix = not (before == PENDING and status == RUNNING) and order_prefix(state)
-      if prefix then
-        local own, shared = order_members(id, state, prefix)
-        if blocks_key(state) then
-          add(adds.of(KEY.KEY_ORDER), "0", own)
-          if shared then add(adds.of(KEY.KEY_ORDER), "0", shared) end
-        else
-          add(removes.of(KEY.KEY_ORDER), own, shared)
-        end
-      end
-      if FINISHED_INDEX[status] then
-        local held = state[OPTIONS] ~= "" and is_held(state)
-        if not held then
-          local key, score, queue_set = retention_of(state, status)
-          add(adds.of(key), time_text(score), id)
-          if queue_set then add(adds.of(queue_set), time_text(state[FINISHED_AT]), id) end
-        elseif before == status then
-          unindex_finished(removes, id, state, status)
-        end
-        -- An older release finds awaited tasks in SETTLING.
-        if held and status == COMPLETED and not is_awaited(state) then
-          add(adds.of(KEY.HELD), sequence, id)
-        elseif before == COMPLETED then
-          add(removes.of(KEY.HELD), id)
-        end
-      end
-      -- One batch may retry a task and finish it with a different status.
-      if before ~= status and FINISHED_INDEX[before] then unindex_finished(removes, id, state, before) end
-      if before == COMPLETED and not FINISHED_INDEX[status] then add(removes.of(KEY.HELD), id) end
-      if state[OPTIONS] ~= "" then
-        index_options(id, state, before)
-        local family = not before and family_of(state)
-        if family and family[FAMILY.PARENT] ~= "" then
-          add(adds.of(KEY.CHILDREN_OF .. family[FAMILY.PARENT]), sequence, id)
-        end
-      end
-      if status == SCHEDULED and has_due_time(state) then
-        add(adds.of(KEY.DUE), time_text(state[RUN_AT]), id)
-      elseif before == SCHEDULED then
-        add(removes.of(KEY.DUE), id)
-      end
-      stored_status[id], is_changed[id] = status, nil
+      is_changed[id] = nil
     end
     if dump then save_images(changed) end
-    changed, listings.unflushed_states = {}, {}
     call_in_chunks("MSET", nil, writes)
     for _, key in ipairs(removes.keys) do
       call_in_chunks("ZREM", key, removes[key])
@@ -151,5 +189,7 @@ do
     for lane in pairs(lanes_with_new_tasks) do
       redis.call("ZADD", KEY.QUEUES, "0", queue_of(lane)) -- listed once it has had a task
     end
+    changed, listings.unflushed = {}, {}
+    adds, removes, changed_lanes, lanes_with_new_tasks = argument_lists(), argument_lists(), {}, {}
   end
 end

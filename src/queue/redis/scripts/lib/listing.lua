@@ -8,8 +8,25 @@
 
 local TASK_ID_LENGTH = 26
 
--- `unflushed_states` has the digit of each state that a task has entered since the last flush.
-local listings = { unflushed_states = {} }
+-- `unflushed` counts the changes to LISTED since the last flush, by range; see listed-ranges.lua.
+local listings = { unflushed = {} }
+
+function listings.range_of(queue, digit)
+  local prefix = queue .. "\0" .. digit
+  local range = listings.unflushed[prefix]
+  if not range then
+    range = { prefix = prefix, arrivals = 0, departures = 0, trimmed = 0, earliest_ms = math.huge }
+    listings.unflushed[prefix] = range
+  end
+  return range
+end
+
+-- Counts that a task leaves the range in which it was last counted.
+function listings.depart(state)
+  if not state.counted_key then return end
+  local range = listings.range_of(queue_of(state[LANE]), string.sub(state.counted_key, 1, 1))
+  range.departures = range.departures + 1
+end
 
 -- Returns the digit of a task's mesh.v1.TaskState.
 function listings.state_of(state)
@@ -56,16 +73,20 @@ function listings.update(entry, state)
   end
   state.previous = string.sub(listing[LISTING.SORT_KEY], 1, 1)
   local digit = status == PENDING and STATE_DIGIT.PENDING or listings.state_of(state)
-  listings.unflushed_states[digit] = true
+  local at_ms = state[status == SCHEDULED and RUN_AT or status == RUNNING and STARTED_AT or FINISHED_AT]
   if status == PENDING then
     listing[LISTING.SORT_KEY] = digit .. listing[LISTING.PLACE]
-    return
+  else
+    local prefix = string.format("%s%014d", digit, at_ms)
+    if string.sub(listing[LISTING.SORT_KEY], 1, #prefix) ~= prefix then
+      listing[LISTING.SORT_KEY] = string.format("%s%012d%06d", prefix, listings.tick(entry))
+    end
   end
-  local at_ms = state[status == SCHEDULED and RUN_AT or status == RUNNING and STARTED_AT or FINISHED_AT]
-  local prefix = string.format("%s%014d", digit, at_ms)
-  if string.sub(listing[LISTING.SORT_KEY], 1, #prefix) ~= prefix then
-    listing[LISTING.SORT_KEY] = string.format("%s%012d%06d", prefix, listings.tick(entry))
-  end
+  if listing[LISTING.SORT_KEY] == state.counted_key then return end
+  listings.depart(state)
+  local range = listings.range_of(queue_of(state[LANE]), digit)
+  range.arrivals, state.counted_key = range.arrivals + 1, listing[LISTING.SORT_KEY]
+  if at_ms < range.earliest_ms then range.earliest_ms = at_ms end
 end
 
 function listings.blockers_prefix(parent_sequence)
@@ -83,7 +104,7 @@ end
 
 -- Records what the indexes hold for a task, so that a flush can remove it.
 function listings.remember(id, state)
-  state.indexed_place = state.listing[LISTING.PLACE]
+  state.indexed_place, state.counted_key = state.listing[LISTING.PLACE], state.listing[LISTING.SORT_KEY]
   state.indexed_member, state.indexed_blocker = listings.members(id, state, state.listing)
 end
 

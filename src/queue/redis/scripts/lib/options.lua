@@ -3,7 +3,8 @@
 --- @uses keys.lua: KEY
 --- @uses state.lua: FINISHED_INDEX, queue_of
 --- @defines ON_FAILURE, add_to_wait_indexes, awaits_children, awaits_descendants, family_of, has_due_time
---- @defines has_open_children, has_open_descendants, holds_children, index_options, index_stale_branch, index_waits
+--- @defines has_open_children, has_open_descendants, has_own_indexes, holds_children, index_options
+--- @defines index_stale_branch, index_waits
 --- @defines is_awaited, is_finished, is_held, is_open_sum, is_waiting, keyed_index, options_of
 --- @defines remove_from_wait_indexes, retention_of, rollback_phase, set_family, set_options, shared_options
 
@@ -188,18 +189,18 @@ local function remove_from_wait_indexes(id, options)
   end)
 end
 
+-- A task may have options only for its retention or its family.
+local function has_own_indexes(options)
+  return options[OPTION.UNIQUE_KEY] ~= ""
+    or options[OPTION.DEBOUNCE]
+    or options[OPTION.DEADLINE] + options[OPTION.AWAITED] + #options[OPTION.WAITS] > 0
+end
+
 -- Called for each changed task that has options. `before` is the status stored in Redis, or nil.
 local function index_options(id, state, before)
   local options = shared_options[state[OPTIONS]]
+  if not has_own_indexes(options) then return end
   local key, was_unfinished = options[OPTION.UNIQUE_KEY], before and not FINISHED_INDEX[before]
-  -- A task may have options only for its retention or its family.
-  if
-    key == ""
-    and not options[OPTION.DEBOUNCE]
-    and options[OPTION.DEADLINE] + options[OPTION.AWAITED] + #options[OPTION.WAITS] == 0
-  then
-    return
-  end
   local debouncing, keyed =
     options[OPTION.DEBOUNCE] and KEY.DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY], keyed_index(options)
   -- A task from an earlier release is indexed when it finishes.

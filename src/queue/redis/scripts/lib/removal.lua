@@ -1,14 +1,14 @@
 -- Removes finished tasks and all their keys. Idempotency keys remain until their window expires, so that
 -- removing a task does not let it run again.
 --- @uses before-images.lua: save_data_image, save_images
---- @uses counts.lua: count_transition, write_counts
 --- @uses dump-record.lua: dump
---- @uses flush.lua: flush, unindex_finished
+--- @uses flush.lua: flush, unindex
 --- @uses kept-keys.lua: RESEND_PREFIX, delete_key, store_key, task_of_key
 --- @uses keys.lua: KEY, VARIABLE_MARK
---- @uses options.lua: family_of, has_open_children, keyed_index, options_of, set_family, set_options, shared_options
---- @uses state.lua: STATUS_INDEX, queue_of
---- @uses working-set.lua: add, argument_lists, call_in_chunks, stored_status, tasks
+--- @uses options.lua: family_of, has_open_children, has_own_indexes, keyed_index, options_of, set_family
+--- @uses options.lua: set_options, shared_options
+--- @uses state.lua: queue_of
+--- @uses working-set.lua: add, argument_lists, call_in_chunks, is_changed, tasks
 --- @defines clear_holds, remove_tasks
 
 local MAX_ID_GROUP_BYTES = 16384
@@ -39,13 +39,14 @@ end
 -- task's variables.
 local function remove_tasks(ids, entry)
   if entry and entry[ENTRY.VERSION] >= 5 then remember_ids(ids, entry[ENTRY.AT_MS]) end
-  flush() -- so that the indexes reflect the batch so far
   local key_prefixes = TASK_KEY_PREFIXES
   local removes_variables = entry and redis.call("EXISTS", KEY.VARIABLES) == 1
   local has_notices = redis.call("EXISTS", KEY.NOTICED) == 1
   local task_keys, removes = { n = 0 }, argument_lists()
   for _, id in ipairs(ids) do
-    local status = stored_status[id]
+    local options = shared_options[tasks[id][OPTIONS]]
+    -- Readers of these indexes do not flush, and a task that has the same key may not be in them yet.
+    if is_changed[id] and has_own_indexes(options) then flush() end
     local variables = {}
     if removes_variables then
       local prefix = VARIABLE_MARK .. queue_of(tasks[id][LANE]) .. VARIABLE_MARK .. id .. VARIABLE_MARK
@@ -58,29 +59,21 @@ local function remove_tasks(ids, entry)
     for _, prefix in ipairs(key_prefixes) do
       add(task_keys, prefix .. id)
     end
-    count_transition(tasks[id], status)
-    add(removes.of(KEY.ALL), id)
     if has_notices then add(removes.of(KEY.NOTICED), id) end
-    add(removes.of(STATUS_INDEX[status]), id)
-    unindex_finished(removes, id, tasks[id], status)
-    local options = shared_options[tasks[id][OPTIONS]]
     local keyed = keyed_index(options)
     if options[OPTION.DEBOUNCE] then add(removes.of(KEY.DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY]), id) end
     if keyed then add(removes.of(keyed), id) end
-    if tasks[id].listing then
-      add(removes.of(KEY.LISTED), tasks[id].indexed_member, tasks[id].indexed_blocker)
-      add(removes.of(KEY.HELD), id) -- only a listed task can be deleted while it is held
-    end
     local family = family_of(tasks[id])
     if family and family[FAMILY.PARENT] ~= "" then add(removes.of(KEY.CHILDREN_OF .. family[FAMILY.PARENT]), id) end
-    tasks[id], stored_status[id] = false, nil
+    unindex(id)
   end
   if dump then save_images(ids) end
   call_in_chunks("UNLINK", nil, task_keys)
   for _, key in ipairs(removes.keys) do
     call_in_chunks("ZREM", key, removes[key])
   end
-  write_counts()
+  -- Transactions remove one task at a time, and listed-ranges.lua reads the indexes for them.
+  if not (entry and entry.is_requested) then flush() end
 end
 
 -- Makes an outdated copy of a completed task removable. The snapshot or the log determines what needs it now.

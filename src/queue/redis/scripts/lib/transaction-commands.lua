@@ -6,9 +6,9 @@
 --- @uses edits.lua: edits
 --- @uses events.lua: record_notice
 --- @uses family.lua: parentage
---- @uses flush.lua: flush
 --- @uses kept-keys.lua: MAX_REPORTED_REVISIONS, delete_key, revision_of_entry, store_key, task_of_key, variable_of
 --- @uses keys.lua: KEY
+--- @uses listed-ranges.lua: ranges
 --- @uses listing.lua: TASK_ID_LENGTH, listings
 --- @uses options.lua: is_awaited, is_finished, is_held, is_waiting, options_of
 --- @uses options.lua: rollback_phase
@@ -18,7 +18,7 @@
 --- @uses revival.lua: key_conflict, revive
 --- @uses state.lua: has_fence, queue_of, result_of
 --- @uses task-refs.lua: refs
---- @uses working-set.lua: is_changed, load, load_task, tasks, touch
+--- @uses working-set.lua: load, load_task, tasks, touch
 
 local SESSION_PREFIX = "\6"
 
@@ -139,25 +139,10 @@ tests[TEST_KIND.VARIABLE] = function(_, _, ref, revision, at_least, is_permanent
     and (not links_to or (variable[VARIABLE.KIND] == VARIABLE_KIND.LINK and variable[VARIABLE.TEXT] == links_to))
 end
 
-local function last_stored_in(digit)
-  local prefix = queue .. "\0" .. digit
-  return redis.call("ZRANGE", KEY.LISTED, "(" .. prefix .. "\255", "[" .. prefix, "BYLEX", "REV", "LIMIT", 0, 1)[1]
-end
-
--- Every job's end asks this, so it flushes only if the batch may have changed the result. The last task is the least
--- likely to have been assigned.
-local function has_task_in(digit)
-  local last = last_stored_in(digit)
-  if last and not is_changed[string.sub(last, -TASK_ID_LENGTH)] then return true end
-  if not last and not listings.unflushed_states[digit] then return false end
-  flush()
-  return last_stored_in(digit) ~= nil
-end
-
 --- @unpacks ANY_TASK_TEST
 tests[TEST_KIND.ANY_TASK] = function(_, _, states)
   for digit in string.gmatch(states, ".") do
-    if has_task_in(digit) then return true end
+    if ranges.has_task(queue, digit) then return true end
   end
   return false
 end
@@ -374,27 +359,19 @@ changes[CHANGE_KIND.DELETE] = function(ref, cascades)
   remove_tasks(ids, entry)
 end
 
---- @unpacks TRIM_CHANGE
-changes[CHANGE_KIND.TRIM] = function(digit, keep, age_ms, limit)
-  flush()
-  local prefix = queue .. "\0" .. digit
-  local first, count = listings.count_before(KEY.LISTED, prefix), 0
-  if keep then count = listings.count_before(KEY.LISTED, prefix .. "\255") - first - keep end
-  if age_ms then
-    local first_kept = prefix .. string.format("%014d", math.max(0, entry[ENTRY.AT_MS] - age_ms + 1))
-    count = math.max(count, listings.count_before(KEY.LISTED, first_kept) - first)
-  end
-  if count <= 0 then return end
-  if not keep then first = first + math.max(0, count - limit) end
-  local selected, ids = redis.call("ZRANGE", KEY.LISTED, first, first + math.min(count, limit) - 1), {}
-  for i, member in ipairs(selected) do
-    selected[i] = string.sub(member, -TASK_ID_LENGTH)
-  end
+local function remove_trimmed(selected)
+  local ids = {}
   load(selected)
   for _, id in ipairs(selected) do
     release_task(ids, id, false)
   end
   remove_tasks(ids, entry)
+  return #ids
+end
+
+--- @unpacks TRIM_CHANGE
+changes[CHANGE_KIND.TRIM] = function(digit, keep, age_ms, limit)
+  ranges.trim(queue, digit, keep, age_ms and math.max(0, entry[ENTRY.AT_MS] - age_ms + 1), limit, remove_trimmed)
 end
 
 --- @unpacks SET_CHANGE
@@ -509,9 +486,10 @@ local function is_predictable(counter_key, count)
   for i = 1, count do
     local id = refs.numbered_id(prefix, number + i)
     if tasks[id] then return false end
-    keys[i] = KEY.STATE .. id
+    -- A task that this batch has removed is still in the indexes, where it would pass for a loss.
+    if tasks[id] == nil then keys[#keys + 1] = KEY.STATE .. id end
   end
-  return redis.call("EXISTS", unpack(keys)) == 0
+  return #keys == 0 or redis.call("EXISTS", unpack(keys)) == 0
 end
 
 -- A session is stored like an idempotency key: a SESSION record that ends with SESSION_CALL groups. Since mesh

@@ -38,13 +38,17 @@ end
 
 local function load(ids)
   for first = 1, #ids, MAX_ARGS do
-    local last, keys = math.min(first + MAX_ARGS - 1, #ids), {}
-    for i = first, last do
-      keys[i - first + 1] = KEY.STATE .. ids[i]
+    local unknown, keys, count = {}, {}, 0
+    for i = first, math.min(first + MAX_ARGS - 1, #ids) do
+      local id = ids[i]
+      if tasks[id] == nil then
+        count = count + 1
+        unknown[count], keys[count] = id, KEY.STATE .. id
+      end
     end
-    local values = redis.call("MGET", unpack(keys))
-    for i = first, last do
-      load_task(ids[i], values[i - first + 1])
+    local values = count > 0 and redis.call("MGET", unpack(keys))
+    for i = 1, count do
+      load_task(unknown[i], values[i])
     end
   end
 end
