@@ -8,6 +8,8 @@ import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
 const BUSY_INTERVAL_MS = 1_000;
 /** Interval between polls while the mesh is idle. */
 const IDLE_INTERVAL_MS = 5_000;
+/** A poll reads every queue and worker, so a busy mesh with over a thousand of them is polled less often. */
+const INTERVAL_PER_ITEM_MS = 1;
 
 export interface PollResult {
   /** Undefined if no node responded. */
@@ -36,13 +38,20 @@ export class ClusterPoller {
    */
   startIfDue(fingerprint: string): void {
     const elapsedMs = performance.now() - this.#startedAtMs;
+    const hasChanged = fingerprint !== this.#lastFingerprint;
     const isDue =
-      elapsedMs >= (fingerprint === this.#lastFingerprint ? IDLE_INTERVAL_MS : BUSY_INTERVAL_MS);
+      elapsedMs >= IDLE_INTERVAL_MS || (hasChanged && elapsedMs >= this.#busyIntervalMs);
     if (this.#isInFlight || !isDue) return;
     this.#isInFlight = true;
     this.#startedAtMs = performance.now();
     this.#lastFingerprint = fingerprint;
     void this.#poll().finally(() => (this.#isInFlight = false));
+  }
+
+  get #busyIntervalMs(): number {
+    const { cluster, leader } = this.lastKnown;
+    const items = (cluster?.counts?.queues.length ?? 0) + (leader?.workers.length ?? 0);
+    return Math.max(BUSY_INTERVAL_MS, items * INTERVAL_PER_ITEM_MS);
   }
 
   async #poll(): Promise<void> {

@@ -21,6 +21,8 @@ const MAX_LINES = 20_000;
 const PAGE_SIZE = 250;
 /** With more queues, a read could outlast a scrape. Callers then get the previous one. */
 const MAX_AWAITED_QUEUES = 1_000;
+/** The pause after such a read, as a multiple of its duration. A slow Redis is therefore read less often. */
+const PAUSE_FACTOR = 5;
 
 /** Counts from Redis as of a log index. */
 interface StoredDepths {
@@ -48,7 +50,8 @@ interface QueueHead {
 export class TaskDepthReader {
   readonly #node: NodeContext;
   #stored: StoredDepths | undefined;
-  #isRefreshing = false;
+  /** Infinity while a read in the background is in flight. */
+  #nextRefreshMs = 0;
 
   constructor(node: NodeContext) {
     this.#node = node;
@@ -121,19 +124,24 @@ export class TaskDepthReader {
     const refresh = async (): Promise<StoredDepths> =>
       (this.#stored = { index, ...(await readCurrent(this.#node, () => this.#readFromRedis())) });
     if (stored === undefined || stored.queues.size <= MAX_AWAITED_QUEUES) return refresh();
-    if (this.#isRefreshing) return stored;
-    this.#isRefreshing = true;
+    const startMs = performance.now();
+    if (startMs < this.#nextRefreshMs) return stored;
+    this.#nextRefreshMs = Infinity;
     // After a failure, the next caller waits for its own read and gets the error.
     void refresh()
       .catch(() => (this.#stored = undefined))
-      .finally(() => (this.#isRefreshing = false));
+      .finally(() => {
+        const endMs = performance.now();
+        this.#nextRefreshMs = endMs + PAUSE_FACTOR * (endMs - startMs);
+      });
     return stored;
   }
 
   async #readFromRedis(): Promise<Omit<StoredDepths, "index">> {
     const { reader, queues } = this.#node.redis;
     const { table } = this.#node.machine;
-    const [total, lanes] = await Promise.all([reader.counts(), reader.pendingQueues()]);
+    const pendingLanes = reader.pendingQueues();
+    const [total, lanes] = await Promise.all([reader.counts(pendingLanes), pendingLanes]);
     // With too many queues, prefer those that need workers.
     const running = new Set(Array.from(table.tasks(), ({ assignment }) => assignment.queue));
     const named = total.queues
@@ -168,14 +176,8 @@ export class TaskDepthReader {
   async #readHeads(lanes: readonly PendingLane[]): Promise<ReadonlyMap<string, QueueHead>> {
     const found = new Map<string, QueueHead>();
     const { reader } = this.#node.redis;
-    const heads = await inPages(lanes, (page) =>
-      Promise.all(
-        page.map(({ queue, priority }) =>
-          reader.pendingHead({ queue, priority, limit: HEAD_TASKS }),
-        ),
-      ),
-    );
-    for (const { queue, type, runAtMs } of heads.flat()) {
+    const heads = await inPages(lanes, (page) => reader.pendingHeads(page, HEAD_TASKS));
+    for (const { queue, type, runAtMs } of heads) {
       const { oldestMs = Infinity, types = [] } = found.get(queue) ?? {};
       found.set(queue, { oldestMs: Math.min(runAtMs, oldestMs), types: new Set([...types, type]) });
     }

@@ -49,10 +49,10 @@ import { readSteps, type StoredSteps } from "./step-reader.js";
  */
 const KEY_SEARCH_DEPTHS = [16, 128, MAX_KEYED_TASKS];
 
-/** Maximum tasks per `pendingHead` call. */
+/** Maximum tasks per lane in a call of `pendingHeads`. */
 export const MAX_HEAD_TASKS = 4_096;
 
-const pendingHeadScript = new RedisScript("pending-head.lua");
+const pendingHeadsScript = new RedisScript("pending-heads.lua");
 const linesScript = new RedisScript("backlog-lines.lua");
 const lineSizesScript = new RedisScript("backlog-sizes.lua");
 const readLineScript = new RedisScript("backlog-read.lua");
@@ -77,18 +77,13 @@ export interface KeyProbe {
 }
 
 /** The number of pending tasks for a queue and priority. */
-export interface PendingLane {
+interface Lane {
   readonly queue: string;
   readonly priority: number;
-  readonly pending: number;
 }
 
-export interface PendingHeadQuery {
-  readonly queue: string;
-  readonly priority: number;
-  /** Returns only tasks after this sequence. If undefined, starts at the oldest. */
-  readonly afterSequence?: number | undefined;
-  readonly limit: number;
+export interface PendingLane extends Lane {
+  readonly pending: number;
 }
 
 /** The deadlines stored in Redis. */
@@ -188,12 +183,11 @@ export class TaskReader extends TaskSearch {
     return groupDeadLetters(this, query);
   }
 
-  /** The next pending tasks of a queue and priority, oldest first; fewer than `limit` only at the end. */
-  async pendingHead(query: PendingHeadQuery): Promise<readonly StoredPendingTask[]> {
-    const limit = Math.min(query.limit, MAX_HEAD_TASKS);
-    if (limit <= 0) return [];
-    const args = [laneName(query.queue, query.priority), query.afterSequence ?? -1, limit];
-    const states = await pendingHeadScript.call<Buffer[]>(this, args);
+  /** Up to `limit` of the next pending tasks of each lane, oldest first. */
+  async pendingHeads(lanes: readonly Lane[], limit: number): Promise<readonly StoredPendingTask[]> {
+    const names = lanes.map(({ queue, priority }) => laneName(queue, priority));
+    const args = [Math.min(limit, MAX_HEAD_TASKS), ...names];
+    const states = await pendingHeadsScript.call<Buffer[]>(this, args);
     return states.map((state) => pendingTask(decodeRunState(state)));
   }
 
@@ -258,11 +252,11 @@ export class TaskReader extends TaskSearch {
   }
 
   /** Counts tasks by status, and pending tasks for every known queue. `paused` is always false here. */
-  async counts(): Promise<TaskCounts> {
+  async counts(pendingLanes = this.pendingQueues()): Promise<TaskCounts> {
     const keys = this.keys;
     const sets = [keys.scheduled, keys.running, keys.completed, keys.dead, keys.cancelled];
     const [lanes, replies] = await Promise.all([
-      this.pendingQueues(),
+      pendingLanes,
       readAll(this, [
         ...sets.map((key) => ["ZCARD", key] as const),
         ["ZRANGE", keys.queues, 0, -1],

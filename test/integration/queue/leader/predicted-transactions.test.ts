@@ -118,7 +118,7 @@ test("the leader holds a predicted task exactly as Redis has stored it", async (
   await run(ADD);
   scripted.submit(submission({ delayMs: 60_000 }));
   await run([...ADD, ...ADD]);
-  const stored = await scripted.reader.pendingHead({ queue: QUEUE, priority: 5, limit: 3 });
+  const stored = await scripted.reader.pendingHeads([{ queue: QUEUE, priority: 5 }], 3);
   scripted.attach("n1", 3);
   await scripted.quiesce();
 

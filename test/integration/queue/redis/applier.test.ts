@@ -148,7 +148,7 @@ describe("submit", () => {
 
   it("numbers tasks by entry and position, across all submissions in an entry", async () => {
     await log.append([submit("a", "b"), submit("c")]);
-    const head = await log.reader.pendingHead({ queue: "default", priority: 5, limit: 9 });
+    const head = await log.reader.pendingHeads([{ queue: "default", priority: 5 }], 9);
     expect(head.map(({ id, sequence }) => [id, sequence])).toEqual([
       ["a", taskSequence(1, 0)],
       ["b", taskSequence(1, 1)],
@@ -160,12 +160,10 @@ describe("submit", () => {
     const index = 2 ** 39 - 1;
     await redis.set(log.keys.applied, `${index - 1} 1`);
     await log.applier.apply([entry(index, [submit("a", "b")])]);
-    const head = await log.reader.pendingHead({
-      queue: "default",
-      priority: 5,
-      afterSequence: taskSequence(index, 0),
-      limit: 9,
-    });
+    const head = await log.reader.pendingHeads(
+      [{ queue: "default", priority: 5, afterSequence: taskSequence(index, 0) }],
+      9,
+    );
     expect(head.map(({ id, sequence }) => [id, sequence])).toEqual([["b", taskSequence(index, 1)]]);
   });
 

@@ -79,7 +79,7 @@ describe("a connection", () => {
     await connection.client.script("FLUSH");
     await log.append(submit("b"));
     await connection.client.script("FLUSH");
-    const head = await log.reader.pendingHead({ queue: "default", priority: 5, limit: 9 });
+    const head = await log.reader.pendingHeads([{ queue: "default", priority: 5 }], 9);
     expect(head.map(({ id }) => id)).toEqual(["a", "b"]);
   });
 

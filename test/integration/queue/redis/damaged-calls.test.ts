@@ -95,7 +95,7 @@ function reads(): Record<string, () => Promise<unknown>> {
     children: related("r", TaskRelation.CHILDREN),
     descendants: related("r", TaskRelation.DESCENDANTS),
     dependencies: related("after", TaskRelation.DEPENDENCIES),
-    head: () => reader.pendingHead({ queue: QUEUE, priority: 5, limit: 5 }),
+    head: () => reader.pendingHeads([{ queue: QUEUE, priority: 5 }], 5),
     lines: () => reader.pendingLines("", 10),
     line: () =>
       reader.readLine({ line: LINE, flows: [], scan: { afterKey: "", limit: 5 }, ordered: false }),

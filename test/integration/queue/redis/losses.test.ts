@@ -26,7 +26,7 @@ withFreshRedis((_, freshLog) => {
 
 /** Assigns the pending task and then loses its node. Returns the resulting delay, or "dead". */
 async function loseNode(loss: Loss): Promise<number | "dead"> {
-  const [head] = await log.reader.pendingHead({ queue: "default", priority: 5, limit: 1 });
+  const [head] = await log.reader.pendingHeads([{ queue: "default", priority: 5 }], 1);
   if (head === undefined) throw new Error("nothing is pending");
   await log.append(assign([head.id]), nowMs);
   const { fence } = await taskOf(log, head.id);

@@ -155,24 +155,21 @@ describe("a task", () => {
   });
 });
 
-describe("pendingHead", () => {
-  it("reads one lane, oldest first, after a given sequence", async () => {
+describe("pendingHeads", () => {
+  it("reads the oldest tasks of each lane", async () => {
     await submitMany(30, (i) => ({ priority: i % 3 }));
-    const lane = { queue: "default", priority: 1 };
-    const first = await log.reader.pendingHead({ ...lane, limit: 4 });
-    expect(first.map(({ id }) => id)).toEqual(["t1", "t4", "t7", "t10"]);
-    const next = await log.reader.pendingHead({
-      ...lane,
-      afterSequence: first.at(-1)?.sequence,
-      limit: 100,
-    });
-    expect(next.map(({ id }) => id)).toEqual(["t13", "t16", "t19", "t22", "t25", "t28"]);
-    expect(await log.reader.pendingHead({ ...lane, queue: "none", limit: 4 })).toEqual([]);
+    const lanes = [
+      { queue: "default", priority: 1 },
+      { queue: "none", priority: 1 },
+      { queue: "default", priority: 2 },
+    ];
+    const heads = await log.reader.pendingHeads(lanes, 3);
+    expect(heads.map(({ id }) => id)).toEqual(["t1", "t4", "t7", "t2", "t5", "t8"]);
   });
 
   it("limits the number of tasks per read", async () => {
     await submitMany(MAX_HEAD_TASKS + 1, () => ({}));
-    const head = await log.reader.pendingHead({ queue: "default", priority: 5, limit: 1e6 });
+    const head = await log.reader.pendingHeads([{ queue: "default", priority: 5 }], 1e6);
     expect(head).toHaveLength(MAX_HEAD_TASKS);
   });
 });

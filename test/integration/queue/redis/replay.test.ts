@@ -159,7 +159,7 @@ async function expectIndexesToAgree(reader: AppliedLog["reader"], model: TaskMod
   });
   const losses = new Map<string, readonly [losses: number, lapses: number]>();
   for (const { queue, priority } of await reader.pendingQueues()) {
-    for (const task of await reader.pendingHead({ queue, priority, limit: 100 })) {
+    for (const task of await reader.pendingHeads([{ queue, priority }], 100)) {
       losses.set(task.id, [task.losses, task.lapses]);
     }
   }

@@ -275,11 +275,7 @@ describe("listed tasks", () => {
     await mesh.apply(unlisted, transact([transaction(QUEUE, [change.list(3)])]));
     await mesh.run([change.edit(idOf(2), { externalId: "2" })]);
 
-    const pending = await mesh.store.log.reader.pendingHead({
-      queue: QUEUE,
-      priority: 5,
-      limit: 9,
-    });
+    const pending = await mesh.store.log.reader.pendingHeads([{ queue: QUEUE, priority: 5 }], 9);
     expect(new Set(pending.map(({ place }) => place)).size).toBe(3);
     expect(await mesh.listed(PENDING)).toEqual([2, 3]);
   });

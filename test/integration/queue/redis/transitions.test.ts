@@ -193,7 +193,7 @@ describe("release", () => {
         },
       ],
     });
-    const head = await log.reader.pendingHead({ queue: "default", priority: 5, limit: 9 });
+    const head = await log.reader.pendingHeads([{ queue: "default", priority: 5 }], 9);
     expect(head.map(({ id, losses }) => [id, losses])).toEqual([
       ["a", 1],
       ["b", 0],
@@ -203,7 +203,7 @@ describe("release", () => {
   it("does not count a hand-back as a loss", async () => {
     await log.append([submit("a"), assign(["a"])]);
     await log.append(release("a", 1, { reason: AttemptOutcome.HANDED_BACK }));
-    const [head] = await log.reader.pendingHead({ queue: "default", priority: 5, limit: 1 });
+    const [head] = await log.reader.pendingHeads([{ queue: "default", priority: 5 }], 1);
     expect(head).toMatchObject({ losses: 0, attempts: 0 });
   });
 
