@@ -12,22 +12,25 @@ import { type BackendOptions as SessionOptions, checkOptions, Session } from "./
 import { restoredVersion, restoreVersion5 } from "./version5/layer.js";
 import { recordWorker } from "./worker-loop.js";
 
-const QUEUES = new WeakMap<Session, Map<string, MeshQueue>>();
+/** The references are weak, because an application may open a queue for every tenant or import. */
+const QUEUES = new WeakMap<Session, Map<string, WeakRef<MeshQueue>>>();
+const COLLECTED = new FinalizationRegistry<{
+  readonly queues: Map<string, WeakRef<MeshQueue>>;
+  readonly key: string;
+}>(({ queues, key }) => {
+  if (queues.get(key)?.deref() === undefined) queues.delete(key);
+});
 
 /** Returns the same object for a session and a name, because BullMQ's objects share its state. */
 export function openQueue(session: Session, name: string, prefix = DEFAULT_PREFIX): MeshQueue {
   const key = `${prefix}:${name}`;
-  const queues = QUEUES.get(session) ?? new Map<string, MeshQueue>();
-  const queue =
-    queues.get(key) ??
-    new MeshQueue(
-      session,
-      name,
-      prefix,
-      openQueue.bind(undefined, session),
-      (one) => new Adoption(one),
-    );
-  QUEUES.set(session, queues.set(key, queue));
+  const queues = QUEUES.get(session) ?? new Map<string, WeakRef<MeshQueue>>();
+  const known = queues.get(key)?.deref();
+  if (known !== undefined) return known;
+  const sibling = openQueue.bind(undefined, session);
+  const queue = new MeshQueue(session, name, prefix, sibling, (one) => new Adoption(one));
+  QUEUES.set(session, queues.set(key, new WeakRef(queue)));
+  COLLECTED.register(queue, { queues, key });
   return queue;
 }
 
