@@ -10,6 +10,8 @@ export const VERSION_5 = 5;
 export const VERSION_6 = 6;
 /** Gates everything that release 0.4 would misread. */
 export const VERSION_7 = 7;
+/** Gates everything that release 0.5 would misread. */
+export const VERSION_8 = 8;
 
 const RETRY_AFTER_MS = 1_000;
 

@@ -22,7 +22,7 @@ export async function findMeshQueues(endpoints: Endpoints): Promise<MeshQueues> 
   const redisKeys = await endpoints.catalog.findQueues();
   const inRedis = new Map(redisKeys.map((key) => [endpoints.meshQueue(key).meshName, key]));
   const [found, unnamed] = [[] as string[], [] as string[]];
-  // A queue that has only variables is not listed.
+  // Before mesh version 8, a queue that has only variables is not listed.
   for (const name of new Set([...(await listNames(endpoints)), ...inRedis.keys()])) {
     const queue = endpoints.meshQueue(`${DEFAULT_PREFIX}:${name}`);
     const recorded = (await queue.read<string>(queue.variable(NAME_KEY)))?.value;
@@ -46,7 +46,7 @@ async function listNames({ session }: Endpoints): Promise<string[]> {
   const names: string[] = [];
   let after = "";
   do {
-    const page = await session.call("listQueues", { limit: PAGE_SIZE, after });
+    const page = await session.call("listQueues", { limit: PAGE_SIZE, after, withVariables: true });
     names.push(...page.queues.map(({ controls }) => requirePresent(controls).name));
     after = page.nextAfter;
   } while (after !== "");

@@ -146,7 +146,7 @@ export async function deleteVariables(
 /** Leaves the queue as if BullMQ had never used it, so that a later import starts afresh. */
 export async function finishExport(queue: MeshQueue): Promise<void> {
   await writeMeta(queue, { concurrency: undefined, max: undefined, duration: undefined });
-  await queue.session.change("resumeQueue", { name: queue.meshName });
+  await queue.session.change("resumeQueue", { name: queue.meshName, forget: true });
   for (const prefix of [CLAIM_PREFIX, FOLLOWER_PREFIX, METRICS_PREFIX, IMPORT_PREFIX])
     for await (const page of variablePages(queue, prefix)) await deleteVariables(queue, page);
   const keys = [COUNTER_KEY, RESERVED_KEY, WINDOW_KEY, NAME_KEY, EXPORTING_KEY];

@@ -12,6 +12,7 @@ import type { MeshAccess } from "../../worker/agent/handler-calls.js";
 import { BackupSchedule } from "../recovery/backup-schedule.js";
 import { ExternalWorkers } from "../relay/external-workers.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
+import { QueueNames } from "../leadership/queue-names.js";
 import { createErasure, createHealth, createReads, type NodeStage } from "./node-calls.js";
 import { isEncrypted } from "../../security/encryption/cipher.js";
 import { createSelfWatch, createEventReporter } from "./event-log-wiring.js";
@@ -99,11 +100,10 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const cluster = new ClusterView(consensus, (query) => statistics.read(query), fitness.monitor);
   const selfWatch = createSelfWatch(parts, consensus, { agent, stalls, reporter });
   const erasure = createErasure(parts, consensus, () => server.clients);
-  const served = { reads, erasure, cluster, selfWatch, health, agent, externalWorkers, statistics };
-  const server: NodeServer = await serveNode(parts, consensus, {
-    ...served,
-    membershipReconciler,
-  });
+  const queueNames = new QueueNames(consensus);
+  const services = { reads, erasure, queueNames, cluster, selfWatch, health, statistics };
+  const served = { ...services, agent, externalWorkers, membershipReconciler };
+  const server: NodeServer = await serveNode(parts, consensus, served);
   const metrics = await exportMetrics(parts, consensus, { statistics, agent, stalls }).catch(
     async (error: unknown) => {
       await server.close(0);
@@ -120,7 +120,8 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const stopFitness = fitness.start(() => cluster.unreachableMembers());
   agent.start();
   stalls.start();
-  erasure.start();
+  const cleaners = [erasure, queueNames];
+  for (const cleaner of cleaners) cleaner.start();
   const backups = new BackupSchedule(consensus);
   logger.info({ address: server.address, mesh: config.mesh }, "node is up");
   let stopping: Promise<void> | undefined;
@@ -136,7 +137,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     link.stop();
     membershipReconciler.stop();
     probes.stop();
-    erasure.stop();
+    for (const cleaner of cleaners) cleaner.stop();
     stopCrashDetection();
     stopIntroductions();
     statistics.stop();

@@ -41,6 +41,7 @@ import { RaftServiceService } from "../../gen/raft/v1/raft.js";
 import { nodeId } from "../../raft/index.js";
 import { LeaderOperations, leaderTaskOperations } from "../leadership/leader-operations.js";
 import { queueHandlers } from "../leadership/leader-queues.js";
+import type { QueueNames } from "../leadership/queue-names.js";
 import { scheduleHandlers } from "../leadership/leader-schedules.js";
 import { variableHandlers } from "../leadership/leader-variables.js";
 import type { MembershipReconciler } from "../membership/membership-reconciler.js";
@@ -64,6 +65,7 @@ interface ServedParts {
   readonly statistics: NodeStatistics;
   readonly selfWatch: Pick<LocalNodeReads, "watch">;
   readonly erasure: Compaction;
+  readonly queueNames: Pick<QueueNames, "forget">;
   readonly health: { readonly service: HealthService };
   readonly membershipReconciler: MembershipReconciler;
   readonly agent: WorkerAgent;
@@ -131,7 +133,7 @@ export async function serveNode(
       routing,
     ),
     serveOperations("schedules", scheduleHandlers(node), waiting),
-    serveOperations("queues", createQueueHandlers(node, reads), waiting),
+    serveOperations("queues", createQueueHandlers(node, served), waiting),
     serveOperations("chaos", chaosHandlers(chaos, id), routing),
     membershipService(node, served.membershipReconciler, forwarder),
     createLivenessService(node, clients, (probe) => respondToProbe(parts, node, served, probe)),
@@ -193,11 +195,14 @@ function localReads(node: Consensus, selfWatch: ServedParts["selfWatch"]): Local
   };
 }
 
-function createQueueHandlers(node: Consensus, reads: NodeTaskReads): Handlers<"queues"> {
+function createQueueHandlers(
+  node: Consensus,
+  { reads, queueNames }: ServedParts,
+): Handlers<"queues"> {
   const { reader, variables, queries } = node.redis;
   const waitForAcknowledged = (): Promise<number> => reads.waitForAcknowledged();
   return {
-    ...queueHandlers(node, reads),
+    ...queueHandlers(node, reads, queueNames),
     ...variableHandlers({ ...node, reader, variables, queries, waitForAcknowledged }),
   };
 }

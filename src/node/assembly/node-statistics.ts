@@ -39,9 +39,10 @@ export function createStatistics(node: NodeContext): NodeStatistics {
   });
   const history =
     config.history.maxBytes > 0 ? recordHistory(node, { tasks, depths }, ledTerms) : undefined;
-  machine.onApplied(({ changes, term }) => {
+  machine.onApplied(({ changes, term, forgottenQueues }) => {
     for (const ledTerm of ledTerms) if (ledTerm < term) ledTerms.delete(ledTerm);
     tasks.recordApplied(changes, machine.lastAtMs, ledTerms.has(term));
+    if (forgottenQueues.length > 0) tasks.forgetQueues(forgottenQueues);
   });
   machine.onRestored(() => tasks.skipTo(machine.lastAtMs));
   const replayDeadlineMs = performance.now() + STEP_MS;

@@ -15,6 +15,7 @@ import type { NodeContext } from "../context/node-context.js";
 import { readCurrent } from "../reads/catch-up.js";
 import { asUnavailable, type NodeTaskReads, unlessUnavailable } from "../reads/task-reads.js";
 import type { VariableHandlers } from "./leader-variables.js";
+import type { QueueNames } from "./queue-names.js";
 
 const MAX_PAGE_SIZE = 1_000;
 const DEFAULT_PAGE_SIZE = 100;
@@ -23,6 +24,7 @@ const DEFAULT_PAGE_SIZE = 100;
 export function queueHandlers(
   node: NodeContext,
   reads: Pick<NodeTaskReads, "waitForAcknowledged" | "waitForCommitted">,
+  names: Pick<QueueNames, "forget">,
 ): Omit<Handlers<"queues">, keyof VariableHandlers> {
   const { leadership, machine, now } = node;
   const change = async (
@@ -67,12 +69,15 @@ export function queueHandlers(
       change(name, (queues) => queues.setLimits(operation, name, limits, only)),
     pauseQueue: ({ name, operation }) =>
       change(name, (queues) => queues.pause(operation, name, true)),
-    resumeQueue: ({ name, operation }) =>
-      change(name, (queues) => queues.pause(operation, name, false)),
+    resumeQueue: async ({ name, operation, forget }) => {
+      const response = await change(name, (queues) => queues.pause(operation, name, false));
+      if (forget === true) await names.forget(name);
+      return response;
+    },
   };
 }
 
-/** Lists, by name, the queues that Redis has seen or that have settings. */
+/** Lists, by name, the queues that Redis lists or that have settings. */
 async function listQueues(
   node: NodeContext,
   request: ListQueuesRequest,
@@ -81,13 +86,17 @@ async function listQueues(
   const { queues } = leadership.requireLeader();
   requireThat(request.limit <= MAX_PAGE_SIZE, "limit", `must be at most ${MAX_PAGE_SIZE}`);
   const limit = request.limit === 0 ? DEFAULT_PAGE_SIZE : request.limit;
-  const stored = await readCurrent(node, () => redis.queues.names(request.after, limit + 1)).catch(
-    (error: unknown) => {
-      throw asUnavailable(error);
-    },
-  );
-  const configured = [...machine.queues.names()].filter((name) => name > request.after);
-  const names = [...new Set([...stored, ...configured])].sort();
+  const stored = await readCurrent(node, () =>
+    Promise.all([
+      redis.queues.names(request.after, limit + 1),
+      request.withVariables === true ? redis.queues.namesWithVariables() : [],
+    ]),
+  ).catch((error: unknown) => {
+    throw asUnavailable(error);
+  });
+  const names = [...new Set([...stored.flat(), ...machine.queues.names()])]
+    .filter((name) => name > request.after)
+    .sort();
   const pageNames = names.slice(0, limit);
   const controls = pageNames.map((name) => queues.get(name));
   const page = await addCounts(node, controls);

@@ -169,6 +169,7 @@ function createKnownTypes(parts: ResolvedLeaderParts, { proposer, workers }: Sch
     parts.types &&
     new TypeRecorder({
       table: parts.types,
+      version: parts.version,
       propose: (types) => proposer.command({ $case: "declareTypes", value: { types } }),
     });
   const types = new KnownTypes({

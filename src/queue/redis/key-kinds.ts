@@ -25,7 +25,7 @@ const TASK_PART: KeyRole = { guard: "size", cleared: "with its task" };
 const TASK_OUTPUT: KeyRole = { cleared: "with its task" };
 const KEPT_KEY: KeyRole = { guard: "idempotentUntil", cleared: "always" };
 const INDEX: KeyRole = { guard: "size", cleared: "always" };
-/** Only grows, and a snapshot has only a part of it. */
+/** A snapshot has only the names that its tasks use. */
 const NAMES: KeyRole = { guard: "size", cleared: "if of the wrong type" };
 /** Not in snapshots. Each event record names the one before it, so a reader detects a gap. */
 const HISTORY: KeyRole = { cleared: "if of the wrong type" };
@@ -75,7 +75,8 @@ export const KEY_KINDS = {
   endedCancelled: kind("ended:cancelled", "zset", INDEX, "cancelled tasks by finish time"),
   endedOwn: kind("ended:<status>:own", "zset", INDEX, "finished tasks that have their own age limit, by expiry"),
   endedIn: kind("ended:<status>:queue:<queue>", "zset", INDEX, "finished tasks of a queue that limits their number"),
-  queues: kind("queues", "zset", NAMES, "names of the queues that were seen"),
+  queues: kind("queues", "zset", NAMES, "names of the queues that are listed"),
+  queuesUsed: kind("queues:used", "zset", BOOKKEEPING, "listed queues by the time of their last known use"),
   counts: kind("counts:<queue>", "zset", INDEX, "how many tasks of a queue are in each status"),
   deadlines: kind("deadlines", "zset", INDEX, "unfinished tasks by their deadline, in milliseconds"),
   idempotent: kind("idempotent:<key>", "string", KEPT_KEY, "expiry and task of an idempotency key, the results of an operation or session, or a variable"),

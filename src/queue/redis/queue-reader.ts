@@ -1,9 +1,12 @@
-// Reads queue names and per-queue task counts from Redis.
+// Reads queue names and per-queue task counts from Redis, and keeps track of when each queue was last used.
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { laneName } from "./keys.js";
 import { Keyspace, chunksOf, pairsOf } from "./keyspace.js";
 import { readAll, type ReadCommand, readOne } from "./checked-reads.js";
+import { RedisScript } from "./script.js";
+
+const unusedScript = new RedisScript("queues-unused.lua");
 
 /** A queue's task counts by status. Running tasks are counted in the assignment table. */
 export interface StoredQueueCounts {
@@ -16,10 +19,27 @@ export interface StoredQueueCounts {
 }
 
 export class QueueReader extends Keyspace {
-  /** The sorted names of queues that have ever had a task, starting after `after`. */
+  /** The sorted names of the queues that have had a task and are not forgotten, starting after `after`. */
   async names(after: string, limit: number): Promise<readonly string[]> {
     const from = after === "" ? "-" : `(${after}`;
     return readOne(this, "ZRANGEBYLEX", this.keys.queues, from, "+", "LIMIT", 0, limit);
+  }
+
+  /** The names of the queues that have variables, in no order. */
+  async namesWithVariables(): Promise<readonly string[]> {
+    return readOne(this, "ZRANGE", this.keys.variableCounts, 0, -1);
+  }
+
+  /**
+   * Records that `used`, and those of `names` that have tasks, are in use at `nowMs`.
+   * @returns those of `names` that were last used before `beforeMs`
+   */
+  async findUnused(
+    names: readonly string[],
+    { used, nowMs, beforeMs }: { used: Iterable<string>; nowMs: number; beforeMs: number },
+  ): Promise<string[]> {
+    const args = [nowMs, beforeMs, names.length, ...names, ...used];
+    return (await unusedScript.call<Buffer[]>(this, args)).map(String);
   }
 
   /** A cheaper part of `counts`. */

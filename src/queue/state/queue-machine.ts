@@ -46,6 +46,8 @@ export interface AppliedEntry {
   readonly changes: readonly QueueChange[];
   /** Whether the entry may have changed the settings. See `settings`. */
   readonly changesSettings: boolean;
+  /** See `ExpireCommand.forgotten`. */
+  readonly forgottenQueues: readonly string[];
 }
 
 /** The tables as of one log entry. */
@@ -160,7 +162,9 @@ export class QueueMachine implements StateMachine {
       if (committed.batch?.commands.some(outdatesSnapshots) === true)
         this.#snapshotNeededAt = entry.index;
       const changesSettings = committed.batch?.commands.some(isSetting) === true;
-      const applied = { index: entry.index, term: entry.term, changes, changesSettings };
+      const forgottenQueues = committed.batch?.commands.flatMap(queuesForgottenBy) ?? [];
+      const { index, term } = entry;
+      const applied = { index, term, changes, changesSettings, forgottenQueues };
       for (const listener of this.#listeners) listener(applied);
     }
   }
@@ -357,4 +361,8 @@ function isSetting({ kind }: Command): boolean {
 function removesTasks(command: Command): boolean {
   const kind = innerKind(command);
   return kind?.$case === "expire" || kind?.$case === "drop" || kind?.$case === "transact";
+}
+
+function queuesForgottenBy({ kind }: Command): readonly string[] {
+  return (kind?.$case === "expire" && kind.value.forgotten?.names) || [];
 }

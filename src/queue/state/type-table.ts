@@ -24,16 +24,22 @@ export class TypeTable {
     }
   }
 
-  declare({ name, external }: DeclaredType): void {
+  declare({ name, external, perQueue }: DeclaredType): void {
     const wasExternal = this.get(name)?.external === true;
     this.#byName.delete(name);
-    this.#byName.set(name, { name, external: external || wasExternal });
-    for (const oldest of this.#byName.keys()) {
-      if (this.size <= MAX_REMEMBERED_TYPES) return;
-      // Built-in names are never evicted, or the built-in handler would take over an application's tasks of
-      // that type.
-      if (!BUILTIN_TYPE_NAMES.includes(oldest)) this.#byName.delete(oldest);
-    }
+    this.#byName.set(name, { name, external: external || wasExternal, perQueue });
+    if (this.size <= MAX_REMEMBERED_TYPES) return;
+    // Built-in names are never evicted, or the built-in handler would take over an application's tasks of
+    // that type.
+    const evicted =
+      this.#oldest((type) => type.perQueue === true && type.name !== name) ??
+      this.#oldest((type) => !BUILTIN_TYPE_NAMES.includes(type.name));
+    if (evicted !== undefined) this.#byName.delete(evicted);
+  }
+
+  #oldest(matches: (type: DeclaredType) => boolean): string | undefined {
+    for (const type of this.#byName.values()) if (matches(type)) return type.name;
+    return undefined;
   }
 
   toSnapshot(): readonly DeclaredType[] {

@@ -80,6 +80,11 @@ export class TallyTable {
       yield { queue: OTHER, type: OTHER, tally: this.#untimedTotals };
   }
 
+  /** Call `collect` first, or the queue's latest counts are lost. */
+  forgetQueue(queue: string): void {
+    for (const row of this.#rows.get(queue)?.values() ?? []) this.#removeRow(row);
+  }
+
   #count(change: QueueChange): void {
     const started = attemptStartedBy(change);
     if (started !== undefined) {
@@ -161,15 +166,16 @@ export class TallyTable {
     // Throttled, because every task of an unknown queue gets here while the table is full.
     if (this.#atMs < this.#nextSweepMs) return;
     this.#nextSweepMs = this.#atMs + SWEEP_INTERVAL_MS;
-    for (const [queue, rowsByType] of this.#rows) {
-      for (const [type, row] of rowsByType) {
-        if (row.atMs > this.#atMs - IDLE_MS || !row.recent.isEmpty) continue;
-        rowsByType.delete(type);
-        this.#timedRows.delete(row);
-        this.#size -= 1;
-      }
-      if (rowsByType.size === 0) this.#rows.delete(queue);
-    }
+    for (const row of this.#allRows())
+      if (row.atMs <= this.#atMs - IDLE_MS && row.recent.isEmpty) this.#removeRow(row);
+  }
+
+  #removeRow(row: Row): void {
+    const rowsByType = this.#rows.get(row.queue);
+    rowsByType?.delete(row.type);
+    if (rowsByType?.size === 0) this.#rows.delete(row.queue);
+    this.#timedRows.delete(row);
+    this.#size -= 1;
   }
 
   *#allRows(): Iterable<Row> {

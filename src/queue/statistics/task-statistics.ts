@@ -60,6 +60,16 @@ export class TaskStatistics {
     this.#table.count(changes, atMs);
   }
 
+  /** Removes the totals and live series of queues, which makes room for others. Their history stays. */
+  forgetQueues(names: readonly string[]): void {
+    this.collect();
+    // A queue of this name shares its label with those beyond the limits.
+    for (const name of names.filter((one) => one !== OTHER)) {
+      this.#table.forgetQueue(name);
+      for (const window of this.#windows) window.forgetQueue(name);
+    }
+  }
+
   /** Skips to `atMs` after a snapshot has replaced this node's state. The steps in between are unknown. */
   skipTo(atMs: number): void {
     for (const window of this.#windows) window.skipTo(atMs);
@@ -125,6 +135,10 @@ class LiveWindow {
   constructor(stepMs: number, collect: () => void) {
     this.#stepMs = stepMs;
     this.#collect = collect;
+  }
+
+  forgetQueue(name: string): void {
+    this.#queues.delete(name);
   }
 
   skipTo(atMs: number): void {

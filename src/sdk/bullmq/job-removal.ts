@@ -21,8 +21,7 @@ import { isFinished, type Job, jobJsonOf, stateOf, VISIBLE_STATES } from "./job-
 import { isUnchanged } from "./job-updates.js";
 import { rangeOf } from "./listing.js";
 import type { MeshQueue } from "./mesh-queue.js";
-import { NAME_KEY } from "./names.js";
-import { resetSettings } from "./queue-settings.js";
+import { forgetQueue } from "./queue-settings.js";
 import { isNextIteration } from "./schedulers.js";
 import { hasCode } from "./session.js";
 
@@ -176,8 +175,7 @@ export async function obliterate(queue: MeshQueue, force: boolean): Promise<void
   }
   for (const state of ALL_STATES)
     for await (const page of queue.pages({ state })) await deleteJobs(queue, page.map(queue.jobOf));
-  // Producers record the name only once.
-  const variables = (await queue.list(queue.variable(""))).filter(({ key }) => key !== NAME_KEY);
+  const variables = await queue.list(queue.variable(""));
   while (variables.length > 0) {
     // A job that was added meanwhile needs its variables, and its number must not be used again.
     const changes = variables
@@ -185,5 +183,5 @@ export async function obliterate(queue: MeshQueue, force: boolean): Promise<void
       .map(({ key }) => write(queue.variable(key)));
     await queue.transact(changes, { conditions: [not(hasTaskIn(...ALL_STATES))] });
   }
-  await resetSettings(queue);
+  await forgetQueue(queue);
 }

@@ -18,10 +18,13 @@ import { writeIn } from "../../rpc/calls/writer-scope.js";
 import type { WriterScope } from "../../rpc/calls/writer-tracker.js";
 import {
   hasRevision,
+  isSet,
   type JobEvent,
+  not,
   publish,
   taskRef,
   variableRef,
+  when,
   write,
   writeJson,
 } from "./changes.js";
@@ -178,11 +181,21 @@ export class MeshQueue {
 
   /** Stores BullMQ's name for the queue, once, in the call that adds its first job. The next job repeats a failure. */
   recordName(): void {
-    if (this.#isNameKnown) return;
+    if (!this.#isNameKnown) void this.restoreName();
+  }
+
+  /** Stores the name again, because any process may have obliterated the queue since. */
+  async restoreName(): Promise<void> {
+    const changes = this.nameChanges();
     this.#isNameKnown = true;
-    this.transact([writeJson(this.variable(NAME_KEY), this.qualifiedName)]).catch(
-      () => (this.#isNameKnown = false),
-    );
+    if (changes.length > 0) await this.transact(changes).catch(() => (this.#isNameKnown = false));
+  }
+
+  /** The changes that store BullMQ's name for the queue, if the mesh's name may not show it. */
+  nameChanges(): Change[] {
+    if (!mayBeDerived(this.meshName)) return [];
+    const name = this.variable(NAME_KEY);
+    return [when([not(isSet(name))], writeJson(name, this.qualifiedName))];
   }
 
   /** The scope of the calling code. Undefined for a producer. */

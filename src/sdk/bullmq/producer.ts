@@ -224,10 +224,12 @@ export async function addJobs(
     const isLast = index === parts.length - 1;
     const changes = isFlow && isLast ? part.changes.concat(releasesOf(jobs)) : part.changes;
     const queues = part.jobs.map((job) => job.queue);
-    return idsOf(
-      part.jobs,
-      await queue.withCounter(COUNTER_KEY, () => queue.transact(changes, {}, options), queues),
-    );
+    // An obliterated queue has lost its name. Outside a flow, which has several counters, the first number shows that.
+    if (isFlow) changes.unshift(...[...new Set(queues)].flatMap((one) => one.nameChanges()));
+    const send = (): Promise<TransactionResult> => queue.transact(changes, {}, options);
+    const result = await queue.withCounter(COUNTER_KEY, send, queues);
+    if (!isFlow && result.number <= part.jobs.length) await queue.restoreName();
+    return idsOf(part.jobs, result);
   });
   if (onJobAdded !== undefined) {
     const results = await Promise.allSettled(sent);

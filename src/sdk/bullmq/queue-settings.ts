@@ -62,8 +62,9 @@ export async function setPaused(queue: MeshQueue, isPaused: boolean): Promise<vo
   if (!isPaused) await queue.session.change("resumeQueue", { name });
 }
 
-export async function resetSettings({ session, meshName: name }: MeshQueue): Promise<void> {
+/** Removes the settings. Without them and without tasks, the mesh no longer lists the queue. */
+export async function forgetQueue({ session, meshName: name }: MeshQueue): Promise<void> {
   // Release 0.2 kept BullMQ's rules for finished jobs as the queue's retention.
   await session.change("limitQueue", { name, limits: { ...NO_LIMITS, weight: 1, retention: {} } });
-  await session.change("resumeQueue", { name });
+  await session.change("resumeQueue", { name, forget: true });
 }

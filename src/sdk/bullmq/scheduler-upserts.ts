@@ -65,7 +65,7 @@ export async function upsertScheduler(
   { definition, patternAtMs, jobOptions }: Upsert,
 ): Promise<NextJob> {
   checkOptions(jobOptions);
-  queue.recordName();
+  void queue.restoreName();
   const repeat = { ...definition.repeat };
   for (const field of ["every", "offset"] as const)
     if (repeat[field]) repeat[field] = numberOf(repeat[field]) ?? 0;

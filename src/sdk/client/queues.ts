@@ -117,7 +117,7 @@ export class Queues {
     this.#request = request;
   }
 
-  /** Lists every queue that has settings or ever had a task, sorted by name. */
+  /** Lists the queues by name. A queue leaves the list after a week without tasks, settings, schedules or workers. */
   list(options: CallOptions = {}): AsyncIterable<Queue> {
     return itemsOf(async (after) => {
       const page = { limit: PAGE_ITEMS, after };

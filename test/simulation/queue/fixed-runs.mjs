@@ -19,6 +19,8 @@ const RARE_CASES = [
   "1 snapshotBeforeSettling:1",
   "1 finishChildOfHeldParent:1",
   "1 importFinishedChildren:1 importFinishedChildren:2 importFinishedChildren:3",
+  "1 forgetQueues:1",
+  "2 forgetQueues:2",
   "1 resendInTurn:1",
   "2 resendInTurn:2",
   // No later work hides a lost wake-up.

@@ -22,6 +22,16 @@ export const MUTATIONS = {
     "this.#freeSlot(change.running);",
     "",
   ],
+  "forgetting a queue ignores an assignment in flight": [
+    SPECULATION,
+    " && gates.running(name) === 0",
+    "",
+  ],
+  "forgetting a queue ignores its stored tasks": [
+    `${SCRIPTS}/upkeep-commands.lua`,
+    'redis.call("EXISTS", task_keys_of(queue)) == 0',
+    "true",
+  ],
   "a transaction does not close its queue": [
     TRANSACTIONS,
     "this.#parts.gates.closedQueues.add(queue);",

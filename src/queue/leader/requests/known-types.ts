@@ -2,6 +2,7 @@
 // After an election or a disconnect, workers get a grace period to attach before any other type is rejected.
 import { notLeaderError } from "../../../contract/errors.js";
 import { DEFAULT_QUEUE, isExternalWorker } from "../../../contract/input/identifiers.js";
+import { VERSION_8 } from "../../../contract/input/mesh-versions.js";
 import { nearest } from "../../../contract/input/nearest.js";
 import type { DeclaredType } from "../../../gen/mesh/v1/command.js";
 import type { WorkerHello } from "../../../gen/mesh/v1/worker_service.js";
@@ -160,6 +161,8 @@ export interface TypeRecorderParts {
   readonly table: Pick<TypeTable, "get" | "size" | "toSnapshot">;
   /** Resolves on commit, and rejects if the term ends first. */
   readonly propose: (types: DeclaredType[]) => Promise<unknown>;
+  /** The active mesh version. */
+  readonly version: () => number;
 }
 
 export class TypeRecorder {
@@ -181,9 +184,10 @@ export class TypeRecorder {
     return [this.#parts.table, this.#uncommitted].some((table) => table.get(name)?.external);
   }
 
+  /** Omits the types of single queues, which would outlast their queues in every list. */
   names(): readonly string[] {
     const declaredTypes = [...this.#parts.table.toSnapshot(), ...this.#uncommitted.toSnapshot()];
-    return declaredTypes.map(({ name }) => name).filter(isType);
+    return declaredTypes.flatMap(({ name, perQueue }) => (isType(name) && !perQueue ? name : []));
   }
 
   record({ nodeId, types, examples, fallback, queues }: WorkerHello): void {
@@ -193,10 +197,13 @@ export class TypeRecorder {
     const servedQueues = queues.length === 0 ? [undefined] : queues;
     const fallbacks =
       fallback === undefined ? [] : servedQueues.map((queue) => fallbackRecord(queue));
+    const ownSuffix =
+      queues.length === 1 && this.#parts.version() >= VERSION_8 ? `:${queues.join()}` : undefined;
     for (const name of [...types, ...fallbacks]) {
       if (examples?.types.includes(name) === true) continue;
       const isKnown = external ? this.isExternal(name) : this.has(name);
-      if (!isKnown || shouldRefresh) this.#uncommitted.declare({ name, external });
+      const perQueue = (ownSuffix !== undefined && name.endsWith(ownSuffix)) || undefined;
+      if (!isKnown || shouldRefresh) this.#uncommitted.declare({ name, external, perQueue });
     }
     this.#flush();
   }

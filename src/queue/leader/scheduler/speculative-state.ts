@@ -5,6 +5,7 @@
 import type { QueueRetention } from "../../../gen/mesh/v1/queue.js";
 import type {
   AssignCommand,
+  Command,
   Finish,
   OperateCommand,
   Release,
@@ -179,7 +180,20 @@ export class SpeculativeState {
       if (kind?.$case !== "overdue") continue;
       for (const id of kind.value.taskIds) this.#applyOverdue(id, index, atMs);
     }
-    return { ...outgoing, operations };
+    const others = outgoing.others.map((command) => this.#withoutRunningQueues(command));
+    return { ...outgoing, operations, others };
+  }
+
+  /** See `ExpireCommand.forgotten`. The gates lack the attempts whose end is proposed, and the table the newest ones. */
+  #withoutRunningQueues(command: Command): Command {
+    const { kind } = command;
+    if (kind?.$case !== "expire" || kind.value.forgotten === undefined) return command;
+    const { table, gates } = this.#parts;
+    const running = new Set(Array.from(table.tasks(), ({ assignment }) => assignment.queue));
+    const names = kind.value.forgotten.names.filter(
+      (name) => !running.has(name) && gates.running(name) === 0,
+    );
+    return { kind: { $case: "expire", value: { ...kind.value, forgotten: { names } } } };
   }
 
   /** Records that the entry at `index` promotes due tasks. */

@@ -220,6 +220,7 @@ function writeExpire(w: EntryWriter, expire: ExpireCommand): void {
   }
   w.number(Math.min(keyLimit, MAX_EXPIRED)).number(maxEventRecords);
   w.texts(expire.redacted?.ids.map(operationKey) ?? []);
+  w.texts(expire.forgotten?.names ?? []);
 }
 
 function hasSuspension(kind: RedisCommand): boolean {

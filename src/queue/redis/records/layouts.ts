@@ -82,6 +82,7 @@ export const EXPIRE = record(
   "KEY_LIMIT", // expired idempotency keys to remove
   "MAX_EVENT_RECORDS", // 0 keeps all
   "REDACTED", // keys of operations
+  "FORGOTTEN", // names of queues
 );
 export const EXPIRE_RULE = group(
   "STATUS FINISHED_BEFORE MAX_COUNT",

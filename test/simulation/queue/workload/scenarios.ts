@@ -7,6 +7,8 @@ import {
 } from "../../../../src/gen/mesh/v1/transaction.js";
 import { changes, childOf, placements, transaction } from "../../../support/transactions.js";
 import { arm } from "../faults.js";
+import { KEYS } from "../lockstep-redis.js";
+import { checkEqual } from "../violation.js";
 import { action, type Actions, oneOf } from "./action.js";
 import { resendInTurn } from "./counters.js";
 import { cancel, submission } from "./tasks.js";
@@ -121,6 +123,27 @@ export const SCENARIOS: Actions = {
     for (const worker of workers) {
       world.track("crash", worker.disconnect(50));
       mesh.leader?.attempts.releaseCrashed(worker.id);
+    }
+  }),
+  // Each queue's only task passes through every state while the leader keeps trying to forget the queue.
+  forgetQueues: action(0, async (world, random) => {
+    const { client, databases, model, time } = world;
+    const names = ["a", "b"];
+    const value = { rules: [], limit: 0, forgotten: { names } };
+    for (const queue of names) {
+      const task = submission(random, { queue, delayMs: random.between(0, 20) });
+      world.track("submission", client.submit([task]));
+    }
+    const forget = async (): Promise<void> => {
+      await client.call(({ leader }) => leader.command({ $case: "expire", value }));
+      const used = new Set(model.tasks.where(() => true).map(({ definition }) => definition.queue));
+      const listed = await databases.faultless.zrange(KEYS.queues, "0", "-1");
+      const unlisted = [...used].filter((queue) => !listed.includes(queue));
+      checkEqual(unlisted, [], "model", "the queues that have tasks and are not listed");
+    };
+    for (let count = 0; count < 100; count += 1) {
+      world.track("forgetting", forget());
+      await time.sleep(random.between(0, 2));
     }
   }),
 };

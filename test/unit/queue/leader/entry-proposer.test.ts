@@ -251,6 +251,24 @@ describe("the proposer", () => {
     expect(await commit()).toEqual(["finish", "assign"]);
   });
 
+  test("does not forget a queue while the result of its last task waits for an entry", async () => {
+    const { proposer, attach, commit, log } = createProposer();
+    attach("n1");
+    void proposer.submit(["a", "b"].map((id) => taskDefinition(id, { queue: id })));
+    await turns();
+    await commit();
+
+    const outcome = { $case: "completed", value: "1".repeat(1_000_000) } as const;
+    for (const id of ["a", "b"]) proposer.finish({ ...completed(id, 1), outcome });
+    void proposer.expire({ rules: [], limit: 0, forgotten: { names: ["b", "empty"] } });
+    await turns();
+
+    expect(log.take()?.batch.commands.map(({ kind }) => kind?.value)).toMatchObject([
+      { outcomes: [{ taskId: "a" }] },
+      { forgotten: { names: ["empty"] } },
+    ]);
+  });
+
   test("keeps an entry of failures with long stacks within the size limit", async () => {
     const { proposer, attach, commit, log } = createProposer();
     attach("n1", 500);

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { TypeRecorder } from "../../../../src/queue/leader/requests/known-types.js";
 import { WorkerDirectory } from "../../../../src/queue/leader/scheduler/worker-directory.js";
+import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
 import { QueueMachine } from "../../../../src/queue/state/queue-machine.js";
 import { replicatedTables } from "../../../../src/queue/state/replicated-tables.js";
 import { MAX_REMEMBERED_TYPES } from "../../../../src/queue/state/type-table.js";
@@ -8,9 +9,10 @@ import { workerHello } from "../../../support/queue-fixtures.js";
 
 const EXTERNAL_WORKER_ID = "app~01234567";
 
-function recorderOf({ types: table }: QueueMachine): TypeRecorder {
+function recorderOf({ types: table }: QueueMachine, version = SUPPORTED_VERSION): TypeRecorder {
   return new TypeRecorder({
     table,
+    version: () => version,
     propose: (types) => {
       table.apply({ atMs: 0, commands: [{ kind: { $case: "declareTypes", value: { types } } }] });
       return Promise.resolve();
@@ -46,6 +48,31 @@ test("the least recently declared type is evicted, unless it replaced an example
     "t1",
   ]);
 });
+
+test.for([
+  { version: SUPPORTED_VERSION, evicted: "jobs:q0", listed: 1 },
+  { version: 7, evicted: "report", listed: MAX_REMEMBERED_TYPES },
+])(
+  "in version $version, the types of many queues evict $evicted",
+  async ({ version, evicted, listed }) => {
+    const machine = new QueueMachine();
+    const recorder = recorderOf(machine, version);
+    recorder.record(workerHello(EXTERNAL_WORKER_ID, { types: ["report"], queues: ["reports"] }));
+
+    for (let index = 0; index < MAX_REMEMBERED_TYPES; index += 1) {
+      const queue = `q${index}`;
+      await Promise.resolve();
+      recorder.record(
+        workerHello(EXTERNAL_WORKER_ID, { types: [`jobs:${queue}`], queues: [queue] }),
+      );
+    }
+
+    await expect.poll(() => recorder.names()).toHaveLength(listed);
+    expect(["report", "jobs:q0", "jobs:q1"].filter((type) => !recorder.has(type))).toEqual([
+      evicted,
+    ]);
+  },
+);
 
 test("an external worker disables the example handler, but not a node's own handler", () => {
   const recorder = recorderOf(new QueueMachine());

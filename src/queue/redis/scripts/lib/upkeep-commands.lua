@@ -9,6 +9,7 @@
 --- @uses options.lua: ON_FAILURE, add_to_wait_indexes, family_of, is_awaited, is_finished, is_waiting, options_of
 --- @uses options.lua: remove_from_wait_indexes, set_family, set_options
 --- @uses outcome.lua: mark_changed, report
+--- @uses queue-keys.lua: task_keys_of
 --- @uses relatives.lua: release_relatives
 --- @uses removal.lua: remove_tasks
 --- @uses state.lua: FINISHED_INDEX
@@ -55,6 +56,12 @@ local function expire(entry, command)
     end
   end
   flush() -- include the tasks that this batch has finished
+  for _, queue in ipairs(command[EXPIRE.FORGOTTEN]) do
+    if redis.call("EXISTS", task_keys_of(queue)) == 0 then
+      redis.call("ZREM", KEY.QUEUES, queue)
+      redis.pcall("ZREM", KEY.QUEUES_USED, queue) -- it is no part of the state, so its damage must not stop the log
+    end
+  end
   local remaining, rules = command[EXPIRE.LIMIT], command[EXPIRE.RULES]
   for i = 1, #rules, EXPIRE_RULE.LENGTH do
     local key = FINISHED_INDEX[rules[i + EXPIRE_RULE.STATUS]]
