@@ -35,7 +35,7 @@ import type { Reserve } from "./reserve.js";
 import type { KnownTypes } from "./known-types.js";
 import type { RedisProgress } from "../redis-pipeline/redis-progress.js";
 import type { SpeculativeState } from "../scheduler/speculative-state.js";
-import type { TransactionCall } from "../scheduler/transaction-queue.js";
+import { holdMsOf, type TransactionCall } from "../scheduler/transaction-queue.js";
 import type { VariableQuota } from "./variable-quota.js";
 import type { Verdicts } from "../redis-pipeline/verdicts.js";
 import { requireVersion5, VERSION_7 } from "../../../contract/input/mesh-versions.js";
@@ -96,17 +96,6 @@ export class Transactions {
     const footprint = new Footprint();
     const defined = this.#defineAll(request, footprint);
     const transactions = defined.map((one) => (one instanceof QueueError ? REJECTED : one));
-    const call: TransactionCall = {
-      command: { session: sessionId, sequence, settledThrough, transactions },
-      footprint,
-      mayWait: request.transactions.every(({ mayWait }) => mayWait === true),
-    };
-
-    const probing = probeKeys(this.#parts, transactions);
-    if (probing !== undefined) call.keyedAdditions = await probing;
-    const session = sessionId === "" ? undefined : this.#sessionOf(sessionId);
-    if (session !== undefined && sequence - 1 > Math.max(settledThrough, session.queuedThrough))
-      await waitForTurn(session, sequence);
     const creditBytes = ITEM_CREDIT_BYTES * Math.max(1, footprint.submissions) + footprint.bytes;
     // Like reports, the calls with which workers start and end attempts bypass the window.
     const isProgress =
@@ -115,6 +104,18 @@ export class Transactions {
       request.transactions.every(
         ({ attempt, mayWait }) => attempt !== undefined || mayWait === true,
       );
+    const call: TransactionCall = {
+      command: { session: sessionId, sequence, settledThrough, transactions },
+      footprint,
+      // A call that is held in the window would delay the calls behind it.
+      holdMs: isProgress ? holdMsOf(request.transactions) : 0,
+    };
+
+    const probing = probeKeys(this.#parts, transactions);
+    if (probing !== undefined) call.keyedAdditions = await probing;
+    const session = sessionId === "" ? undefined : this.#sessionOf(sessionId);
+    if (session !== undefined && sequence - 1 > Math.max(settledThrough, session.queuedThrough))
+      await waitForTurn(session, sequence);
     const slices = isProgress ? [] : [creditBytes];
     const release = await flowControl.enqueue({ sender: sessionId, mayOvertake: true }, slices)[0];
     const isNeeded = (): boolean => call.results === undefined;

@@ -5,7 +5,7 @@
 // entry, and waits while an earlier entry has the queue closed. Assignments and transactions therefore take turns,
 // and neither starves the other. The calls of other sessions pass a call that waits.
 import type { Command, LoggedTransaction, TransactCommand } from "../../../gen/mesh/v1/command.js";
-import type { TransactionResult } from "../../../gen/mesh/v1/transaction.js";
+import type { Transaction, TransactionResult } from "../../../gen/mesh/v1/transaction.js";
 import type { QueueGates } from "../../controls/queue-gates.js";
 import type { PendingSet } from "../../pending/pending-set.js";
 import type { ApplyOutcome } from "../../redis/apply/apply-outcome.js";
@@ -22,14 +22,14 @@ import type { TransactionPredictor } from "./transaction-predictor.js";
 /** Limits per entry. Its first call is always accepted. */
 const MAX_BYTES = 512 * 1_024;
 const MAX_ITEMS = 8_000;
-/** See `Transaction.mayWait`. More calls would fill a sender's window, and block its urgent ones. */
-const HOLD = { maxMs: 50, maxCalls: 4 };
+/** See `Transaction.mayWait`. More calls would fill a session's window, and block its urgent ones. */
+const HOLD = { defaultMs: 50, maxMs: 1_000, maxCallsPerSession: 4 };
 
 export interface TransactionCall {
   readonly command: TransactCommand;
   readonly footprint: Footprint;
-  /** Whether it may wait for an entry that something else needs. */
-  readonly mayWait: boolean;
+  /** How long it may wait for an entry that something else needs. */
+  readonly holdMs: number;
   /** By the position of their transactions, if Redis was probed. */
   keyedAdditions?: readonly (KeyedAddition | undefined)[];
   /** Whether other calls may have passed it. They then must not crowd it out of an entry. */
@@ -49,6 +49,23 @@ export interface TransactionQueueParts {
   readonly predictor: TransactionPredictor;
   readonly proposalTrigger: Pick<CoalescingTrigger, "request">;
   readonly appliedIndex: () => number;
+}
+
+/** The calls that wait for an entry that something else needs. */
+interface Hold {
+  readonly callsBySession: Map<string, number>;
+  bytes: number;
+  /** One for each `holdMs`, because the first call with it is due before the later ones. */
+  readonly timers: Map<number, NodeJS.Timeout>;
+}
+
+/** A call may wait as long as all of its transactions may. */
+export function holdMsOf(transactions: readonly Transaction[]): number {
+  return transactions.reduce(
+    (holdMs, { mayWait, maxWaitMs = HOLD.defaultMs }) =>
+      mayWait === true ? Math.min(holdMs, maxWaitMs) : 0,
+    HOLD.maxMs,
+  );
 }
 
 /** The transactions of the entry that is being built. */
@@ -74,25 +91,20 @@ export class TransactionQueue {
   /** Queues whose changes were not reported, and the index at which they can be read from Redis again. */
   #stale: { readonly queues: Set<string>; index: number } | undefined;
   /** Set while every waiting call is held for the next entry. */
-  #holdTimer: NodeJS.Timeout | undefined;
+  #hold: Hold | undefined;
 
   constructor(parts: TransactionQueueParts) {
     this.#parts = parts;
   }
 
   get needsEntry(): boolean {
-    return this.#waiting.length > 0 && this.#holdTimer === undefined;
+    return this.#waiting.length > 0 && this.#hold === undefined;
   }
 
   /** Resolves with the index at which the call commits. A session's calls enter the log in this order. */
   add(call: TransactionCall): Promise<number> {
-    if (!call.mayWait || this.#waiting.length >= HOLD.maxCalls) this.#endHold();
-    else if (this.#waiting.length === 0) {
-      this.#holdTimer = setTimeout(() => {
-        this.#endHold();
-        this.#parts.proposalTrigger.request();
-      }, HOLD.maxMs);
-    }
+    if (call.holdMs === 0) this.#endHold();
+    else if (!this.needsEntry) this.#addToHold(call);
     return enqueueAndWait(this.#waiting, call);
   }
 
@@ -193,9 +205,24 @@ export class TransactionQueue {
     predictor.backlogLoaded(redisIndex);
   }
 
+  #addToHold({ command: { session }, footprint, holdMs }: TransactionCall): void {
+    const hold: Hold = (this.#hold ??= { callsBySession: new Map(), bytes: 0, timers: new Map() });
+    const calls = (hold.callsBySession.get(session) ?? 0) + 1;
+    hold.callsBySession.set(session, calls);
+    hold.bytes += footprint.bytes;
+    if (calls > HOLD.maxCallsPerSession || hold.bytes >= MAX_BYTES) this.#endHold();
+    else if (!hold.timers.has(holdMs)) {
+      const timer = setTimeout(() => {
+        this.#endHold();
+        this.#parts.proposalTrigger.request();
+      }, holdMs);
+      hold.timers.set(holdMs, timer);
+    }
+  }
+
   #endHold(): void {
-    clearTimeout(this.#holdTimer);
-    this.#holdTimer = undefined;
+    for (const timer of this.#hold?.timers.values() ?? []) clearTimeout(timer);
+    this.#hold = undefined;
   }
 
   #mayEnter(
