@@ -30,7 +30,8 @@ export function* featuresOf({ kind }: Command): Generator<string> {
   yield `Command ${kind?.$case}`;
   if (kind?.$case === "operate" && kind.value.command) yield* featuresOf(kind.value.command);
   for (const one of kind?.$case === "transact" ? kind.value.transactions : []) {
-    if (one.predictedNumber !== undefined)
+    if (one.predictedNumber === 0) yield "predicted ID";
+    else if (one.predictedNumber !== undefined)
       yield one.changes[0]?.kind?.$case === "branch" ? "predicted key" : "predicted number";
     yield* featuresOfBranch(one);
   }

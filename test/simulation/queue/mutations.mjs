@@ -135,7 +135,7 @@ export const MUTATIONS = {
     "if (names.some(isWritten)) return undefined;",
     "",
   ],
-  "a probe outlives a write of its counter": [KEYED, "isWritten(counter) ?", "false ?"],
+  "a probe outlives a write of its counter": [KEYED, "isWritten(name) ?", "false ?"],
   "a probe outlives a native submission": [KEYED, "probe.index < this.#unknownIndex", "false"],
   "a probe ignores a key that is taken": [
     "redis/scripts/keys-probe.lua",

@@ -1,9 +1,9 @@
-// Predicts a transaction that adds a task unless its key is taken, so that the task can be assigned in its own entry.
-// Only Redis knows the keys, so the leader probes it before it proposes the transaction. As with Redis's WATCH, the
-// probe counts only if no later entry may have changed what it read.
+// Predicts a transaction that adds a task unless its ID or key is taken, so that the task can be assigned in its own
+// entry. Only Redis knows those, so the leader probes it before it proposes the transaction. As with Redis's WATCH,
+// the probe counts only if no later entry may have changed what it read.
 import type { LoggedTransaction } from "../../../gen/mesh/v1/command.js";
 import { KeyScope, type TaskDefinition } from "../../../gen/mesh/v1/task.js";
-import type { Change } from "../../../gen/mesh/v1/transaction.js";
+import type { Branch, Change, SubmitChange } from "../../../gen/mesh/v1/transaction.js";
 import type { KeyProbe, KeyQuery } from "../../redis/reader.js";
 import { prefixOf } from "./job-numbers.js";
 
@@ -11,7 +11,10 @@ import { prefixOf } from "./job-numbers.js";
 const MAX_KEY_LENGTH = 256;
 const MAX_WRITES = 10_000;
 
-/** A transaction that increments a counter, stops if a key is taken, and otherwise submits a pending task with it. */
+/**
+ * A transaction that increments a counter, stops if a key is taken, and otherwise submits a pending task with it. If it
+ * only submits the task, its ID is the only key, and `uniqueKey`, `otherId` and `counterKey` are empty.
+ */
 export interface KeyedAddition extends KeyQuery {
   readonly definition: TaskDefinition;
   readonly rank: number;
@@ -23,22 +26,40 @@ export function keyedAdditionOf(
   { queue, conditions, ending, changes }: LoggedTransaction,
   atMs: number,
 ): KeyedAddition | undefined {
-  const outer = changes.length === 1 ? changes[0]?.kind : undefined;
-  if (conditions.length > 0 || ending !== undefined || outer?.$case !== "branch") return undefined;
-  const steps = outer.value.changes.filter(({ kind }) => kind?.$case !== "publish");
-  if (outer.value.conditions.length > 0 || steps.length !== 3) return undefined;
+  if (conditions.length > 0 || ending !== undefined || changes.length !== 1) return undefined;
+  const kind = changes[0]?.kind;
+  if (kind?.$case === "branch") return guardedAdditionOf(kind.value, queue, atMs);
+  const addition =
+    kind?.$case === "submit" ? pendingAdditionOf(kind.value, queue, atMs) : undefined;
+  return addition?.uniqueKey === "" ? addition : undefined;
+}
+
+/** Undefined unless the submission makes a listed task pending in the transaction's queue. */
+function pendingAdditionOf(
+  { task, numbered, externalId, rank, placement, parentage }: SubmitChange,
+  queue: string,
+  atMs: number,
+): KeyedAddition | undefined {
+  if (task?.$case !== "definition" || externalId === undefined) return undefined;
+  const definition = task.value;
+  if (numbered || placement || parentage || definition.runAtMs > atMs) return undefined;
+  if ((definition.queue || queue) !== queue) return undefined;
+  const { id, uniqueKey } = definition;
+  return { queue, id, uniqueKey, otherId: "", counterKey: "", definition, rank };
+}
+
+function guardedAdditionOf(branch: Branch, queue: string, atMs: number): KeyedAddition | undefined {
+  const steps = branch.changes.filter(({ kind }) => kind?.$case !== "publish");
+  if (branch.conditions.length > 0 || steps.length !== 3) return undefined;
   const [increment, guard, submit] = steps.map(({ kind }) => kind);
   if (increment?.$case !== "increment" || guard?.$case !== "branch" || submit?.$case !== "submit")
     return undefined;
-  const { task, numbered, externalId, rank, placement, parentage } = submit.value;
+  const addition = pendingAdditionOf(submit.value, queue, atMs);
   const [test] = guard.value.conditions;
   const ref =
     test?.negated === false && test.kind?.$case === "task" ? test.kind.value.task : undefined;
-  if (task?.$case !== "definition" || ref === undefined) return undefined;
-  const definition = task.value;
-  const { id, uniqueKey } = definition;
-  const isPending =
-    externalId !== undefined && !numbered && !placement && !parentage && definition.runAtMs <= atMs;
+  if (addition === undefined || ref === undefined) return undefined;
+  const { definition, uniqueKey } = addition;
   const isGuardedByKey =
     uniqueKey !== "" &&
     uniqueKey.length <= MAX_KEY_LENGTH &&
@@ -47,20 +68,9 @@ export function keyedAdditionOf(
     ref.link === "" &&
     !ref.numbered &&
     guard.value.changes.every(({ kind }) => kind?.$case === "publish");
-  const isInQueue = [increment.value, ref, definition].every(
-    (one) => (one.queue || queue) === queue,
-  );
-  if (!isPending || !isGuardedByKey || !isInQueue || (increment.value.amount || 1) !== 1)
-    return undefined;
-  return {
-    queue,
-    id,
-    uniqueKey,
-    otherId: ref.id,
-    counterKey: increment.value.key,
-    definition,
-    rank,
-  };
+  const isInQueue = [increment.value, ref].every((one) => (one.queue || queue) === queue);
+  if (!isGuardedByKey || !isInQueue || (increment.value.amount || 1) !== 1) return undefined;
+  return { ...addition, otherId: ref.id, counterKey: increment.value.key };
 }
 
 /** Remembers which entry last wrote each task ID, key and counter. */
@@ -89,8 +99,8 @@ export class RecentWrites {
     }
   }
 
-  /** The counter's value before an addition, if the probe still shows that the task is new. */
-  counterBefore({
+  /** The number that an addition takes, or 0 if it has no counter. Undefined unless its task is certainly new. */
+  numberOf({
     queue,
     id,
     otherId,
@@ -107,13 +117,15 @@ export class RecentWrites {
     const isWritten = (name: string): boolean => (this.#writes.get(name)?.index ?? 0) > probe.index;
     const names = [id, prefixOf(id), otherId, prefixOf(otherId), keyName(queue, uniqueKey)];
     if (names.some(isWritten)) return undefined;
-    const counter = counterName(queue, counterKey);
-    return isWritten(counter) ? this.#writes.get(counter)?.counter : probe.counter;
+    if (counterKey === "") return 0;
+    const name = counterName(queue, counterKey);
+    const counter = isWritten(name) ? this.#writes.get(name)?.counter : probe.counter;
+    return counter === undefined ? undefined : counter + 1;
   }
 
   /** Call after `record` if an addition was predicted, so that the next one need not wait for Redis to apply it. */
   recordCounter({ queue, counterKey }: KeyedAddition, counter: number, index: number): void {
-    this.#writes.set(counterName(queue, counterKey), { index, counter });
+    if (counterKey !== "") this.#writes.set(counterName(queue, counterKey), { index, counter });
   }
 
   #set(name: string, index: number): void {

@@ -113,15 +113,17 @@ export class TransactionPredictor {
     if (closesQueues) this.#markUncertain();
     const results = command.transactions.map((transaction, position) => {
       const [addition, keyed] = [additions[position], keyedAdditions[position]];
-      const value = keyed && isNew ? this.#writes.counterBefore(keyed) : values[position];
-      this.#writes.record(transaction.changes, transaction.queue, index);
       const tasks = keyed ? [keyed] : (addition?.tasks ?? []);
+      const before = values[position];
+      const counted = before === undefined ? undefined : before + tasks.length;
+      const number = keyed && isNew ? this.#writes.numberOf(keyed) : counted;
+      this.#writes.record(transaction.changes, transaction.queue, index);
       if (
-        value !== undefined &&
+        number !== undefined &&
         tasks.every(({ definition }) => this.#knowsOrderOf(definition.queue))
       ) {
-        if (keyed) this.#writes.recordCounter(keyed, value + 1, index);
-        return this.#add(transaction, tasks, addition?.prefix, value);
+        if (keyed) this.#writes.recordCounter(keyed, number, index);
+        return this.#add(transaction, tasks, addition?.prefix, number);
       }
       if (mayMakePending(transaction)) this.#recordUnpredicted(transaction);
       return isNew && onlySubmits(transaction) ? APPLIED : this.#resultOf(transaction);
@@ -192,20 +194,21 @@ export class TransactionPredictor {
   /**
    * Every earlier submission of the entry was counted, because any other would have made the order uncertain.
    * @param prefix undefined if the tasks have their own IDs
+   * @param number the transaction's number, which is that of its last task
    */
   #add(
     transaction: LoggedTransaction,
     tasks: PlainAddition["tasks"],
     prefix: string | undefined,
-    value: number,
+    number: number,
   ): TransactionResult {
     const { index } = this.#entry;
-    let number = value;
-    for (const { definition, rank } of tasks) {
+    const firstNumber = number - tasks.length + 1;
+    for (const [offset, { definition, rank }] of tasks.entries()) {
       const position = this.#entry.submissions++;
       const task = pendingFromDefinition(definition, taskSequence(index, position));
-      number += 1;
-      const id = prefix === undefined ? definition.id : numberedTaskId(prefix, number);
+      const id =
+        prefix === undefined ? definition.id : numberedTaskId(prefix, firstNumber + offset);
       const place = placeOfSubmission(rank, index, position);
       this.#parts.pending.add({ ...task, id, place }, index);
     }
@@ -251,7 +254,7 @@ export class TransactionPredictor {
   }
 }
 
-/** Such a transaction always applies. Only Redis knows whether its IDs are free, so its tasks are assigned later. */
+/** Such a transaction always applies. Only Redis knows whether its IDs are free, so its tasks wait for Redis. */
 function onlySubmits({ conditions, ending, changes }: LoggedTransaction): boolean {
   const isIndependent = ({ kind }: Change): boolean =>
     kind?.$case === "submit" &&

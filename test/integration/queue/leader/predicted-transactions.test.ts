@@ -14,6 +14,7 @@ import {
   write,
 } from "../../../../src/sdk/bullmq/changes.js";
 import { submission } from "../../../support/queue-fixtures.js";
+import { changes, idOf, transaction } from "../../../support/transactions.js";
 import { ScriptedLeader, withRedis } from "./scripted-leader.js";
 
 const [QUEUE, PREFIX] = ["default", "0123456789ABCDEF"];
@@ -46,13 +47,9 @@ function submit(id: string, externalId?: string): Change {
   return { kind: { $case: "submit", value } };
 }
 
-async function send(
-  changes: Change[],
-  fields: Partial<Transaction> = {},
-  sequence = ++lastSequence,
-) {
+async function send(list: Change[], fields: Partial<Transaction> = {}, sequence = ++lastSequence) {
   const transactions = [
-    { queue: QUEUE, conditions: [], attempt: undefined, ordered: false, changes, ...fields },
+    { queue: QUEUE, conditions: [], attempt: undefined, ordered: false, changes: list, ...fields },
   ];
   const request = { transactions, session: "session", sequence, settledThrough: sequence - 1 };
   return (await scripted.leader.transactions.transact(request, problemFrom)).results[0];
@@ -138,6 +135,105 @@ test("a held notice gets its own entry after 50 ms", async () => {
   expect(commandsSince(count)).toEqual(["transact"]);
 });
 
+/** Sends a notice that may wait, in a session of its own. */
+function broadcast(session: string, maxWaitMs: number, text = "heartbeat") {
+  const one = transaction(QUEUE, [changes.publish(text)], { mayWait: true, maxWaitMs });
+  const request = { transactions: [one], session, sequence: 1, settledThrough: 0 };
+  return scripted.leader.transactions.transact(request, problemFrom);
+}
+
+async function wait(ms: number): Promise<void> {
+  await scripted.quiesce();
+  await scripted.advance(ms);
+  await scripted.quiesce();
+}
+
+test.for([30, 1_000])("the heartbeats of %i workers take three entries in 2 s", async (workers) => {
+  const count = scripted.entries.length;
+  const sent = [];
+  for (let step = 0; step < 10; step += 1) {
+    for (let worker = 0; worker < workers / 10; worker += 1)
+      sent.push(broadcast(`worker-${step}-${worker}`, 666));
+    await wait(200);
+  }
+  await wait(666);
+
+  expect(commandsSince(count)).toHaveLength(3);
+  for (const { results } of await Promise.all(sent)) expect(results[0]?.applied).toBe(true);
+});
+
+test.for([
+  { waitsMs: [600, 50], dueMs: 50 },
+  { waitsMs: [50, 600], dueMs: 50 },
+  { waitsMs: [60_000, 60_000], dueMs: 1_000 },
+])("notices that may wait $waitsMs ms share an entry after $dueMs ms", async (row) => {
+  const count = scripted.entries.length;
+  for (const [worker, ms] of row.waitsMs.entries()) void broadcast(`worker-${worker}`, ms);
+  await wait(row.dueMs - 1);
+  expect(commandsSince(count)).toEqual([]);
+
+  await wait(1);
+  expect(commandsSince(count)).toEqual(["transact,transact"]);
+});
+
+test("held notices do not delay another call, and precede it", async () => {
+  const count = scripted.entries.length;
+  void broadcast("worker", 1_000);
+  await wait(1);
+  await Promise.all([send([publish(QUEUE, [])]), scripted.quiesce()]);
+
+  const sessions = scripted.entries
+    .slice(count)
+    .map(({ batch }) =>
+      batch?.commands.map(({ kind }) => kind?.$case === "transact" && kind.value.session.trim()),
+    );
+  expect(sessions).toEqual([["worker", "session"]]);
+});
+
+test("the hold ends with a session's fifth call", async () => {
+  const count = scripted.entries.length;
+  const sendHeld = () => send([publish(QUEUE, [])], { mayWait: true, maxWaitMs: 1_000 });
+  for (let call = 0; call < 4; call += 1) void sendHeld();
+  await wait(1);
+  expect(commandsSince(count)).toEqual([]);
+
+  await Promise.all([sendHeld(), scripted.quiesce()]);
+  expect(commandsSince(count)).toHaveLength(1);
+});
+
+test.for([
+  ["small calls that fill an entry", 150, 4_000],
+  ["a large call", 1, 100_000],
+] as const)("the leader does not hold %s", async ([, calls, length]) => {
+  const count = scripted.entries.length;
+  for (let call = 0; call < calls; call += 1)
+    void broadcast(`worker-${call}`, 1_000, "x".repeat(length));
+  await wait(1);
+
+  expect(commandsSince(count)).not.toEqual([]);
+});
+
+test("a task with its own ID is assigned in the entry that adds it", async () => {
+  scripted.attach("n1", 100);
+  await run([submit(idOf(1), "message")]);
+  const count = scripted.entries.length;
+
+  expect(await run([submit(idOf(2), "message")])).toMatchObject({ applied: true, number: 0 });
+  expect(commandsSince(count)).toEqual(["transact,assign"]);
+  expect(runningIds()).toEqual([idOf(1), idOf(2)]);
+});
+
+test("a submission with a taken ID does not start that task", async () => {
+  scripted.attach("n1", 100);
+  await run([submit(idOf(1), "message")]);
+  scripted.submit(submission({ id: idOf(2), delayMs: 60_000 }));
+  await scripted.quiesce();
+
+  await run([submit(idOf(2), "message")]);
+
+  expect(runningIds()).toEqual([idOf(1)]);
+});
+
 test.for([false, true])("a resend takes no number (new leader: %s)", async (changesLeader) => {
   scripted.attach("n1", 100);
   await run(ADD);
@@ -175,7 +271,7 @@ test("a plain addition does not overtake one that waits for Redis", async () => 
   await run(ADD);
   const earlierId = "0".repeat(26);
 
-  await Promise.all([send([submit(earlierId, "custom")]), run(ADD)]);
+  await Promise.all([send([submit(earlierId, "custom"), publish(QUEUE, [])]), run(ADD)]);
 
   expect(runningIds()).toEqual([numberedTaskId(PREFIX, 1), earlierId]);
 });

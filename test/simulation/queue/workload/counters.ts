@@ -322,7 +322,8 @@ export const COUNTER_ACTIONS: Actions = {
   holdNotices: action(1, async (world, random) => {
     const producer = new Producer(world, random, oneOf(random, ...COUNTER_QUEUES));
     for (let count = oneOf(random, 1, 2, 6); count > 0; count -= 1) {
-      world.track("notice", producer.send([changes.publish("held")], { mayWait: true }));
+      const fields = { mayWait: true, maxWaitMs: count > 3 ? 100 : undefined };
+      world.track("notice", producer.send([changes.publish("held")], fields));
       await world.time.sleep(1);
     }
   }),

@@ -205,6 +205,33 @@ describe("a keyed addition", () => {
   });
 });
 
+describe("a submission with its own ID", () => {
+  test("is pending in its own entry, and takes no number", () => {
+    const leader = new Leader();
+
+    expect([2, 3].map((n) => leader.call(doing(submit({ id: idOf(n) })))?.number)).toEqual([0, 0]);
+    expect(leader.pending.map(({ id }) => id)).toEqual([idOf(2), idOf(3)]);
+  });
+
+  test.for<[string, Change]>([
+    ["it is delayed", submit({ runAtMs: NOW_MS + 1 })],
+    ["it is not listed", submit({}, { externalId: undefined })],
+    ["it is for another queue", submit({ queue: "b" })],
+  ])("is pending only after Redis's report if %s", ([, change]) => {
+    const leader = new Leader();
+
+    expect([leader.call(doing(change))?.applied, leader.pending]).toEqual([true, []]);
+  });
+
+  test("is pending only once if it is repeated after its probe", () => {
+    const leader = new Leader();
+    leader.apply();
+    leader.call([doing(submit()), doing(submit())]);
+
+    expect(leader.pending.map(({ id }) => id)).toEqual([idOf(1)]);
+  });
+});
+
 test.for<[string, Fields | Fields[]]>([
   ["a rejected transaction", { queue: "" }],
   ["a call with one uncertain transaction", [NOTICE, doing(EDIT)]],
