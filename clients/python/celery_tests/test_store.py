@@ -1,5 +1,6 @@
 """`App.store`, on which the transport and the result backend are built."""
 
+import asyncio
 import os
 import uuid
 from collections.abc import Iterator
@@ -46,6 +47,25 @@ def test_a_resent_transaction_applies_once(
     assert losses == []
     app.close()
     assert app.store.transact(increment).number == 301
+
+
+def test_a_transaction_that_waits_does_not_delay_later_ones(
+    app: App, queue: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call, release = Mesh.call, asyncio.Event()
+
+    async def hold(mesh: Mesh, method: Any, request: Any, **options: Any) -> Any:
+        if any(one.max_wait_ms for one in getattr(request(False), "transactions", ())):
+            await release.wait()
+        return await call(mesh, method, request, **options)
+
+    monkeypatch.setattr(Mesh, "call", hold)
+    changes = [{"increment": {"key": "n"}}]
+    waiting = Transaction(queue=queue, changes=changes, may_wait=True, max_wait_ms=100)
+    started = [app.store.start(waiting) for _ in range(2)]
+    assert app.store.transact(Transaction(queue=queue, changes=changes)).number == 1
+    app.connection.background.loop.call_soon_threadsafe(release.set)
+    assert [future.result().number for future in started] == [2, 3]
 
 
 def test_a_submission_keeps_its_external_id(app: App, queue: str) -> None:

@@ -13,7 +13,7 @@ import urllib.request
 import zlib
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -26,6 +26,7 @@ from kombu.common import Broadcast
 from kombu.exceptions import OperationalError
 
 from taskmesh import App, JobInfo, RefusedError, Store, UnavailableError
+from taskmesh.celery import exchanges
 from taskmesh.celery.transport import celery_worker
 from taskmesh.gen.steps_pb2 import ListTaskStepsRequest
 from taskmesh.gen.transaction_pb2 import Transaction
@@ -82,9 +83,9 @@ class Site:
         self.env = {"SHOP_BROKER": broker, "SHOP_BACKEND": backend, "PYTHONPATH": path}
         (folder / "journal").touch()
 
-    def start(self, *args):
+    def start(self, *args, app="shop"):
         process = subprocess.Popen(
-            [sys.executable, "-m", "celery", "-A", "shop", *args],
+            [sys.executable, "-m", "celery", "-A", app, *args],
             cwd=self.folder,
             env={**os.environ, **self.env, "C_FORCE_ROOT": "1"},
             process_group=0,
@@ -469,6 +470,40 @@ def test_a_key_prefix_separates_messages_if_the_token_lacks_the_prefixed_queue()
         assert [take(plain), take(production)] == ["plain", "production"]
 
 
+def test_a_killed_worker_leaves_no_name_that_does_not_expire(site):
+    (site.folder / "brief.py").write_text(
+        "from shop import app\n"
+        "from taskmesh.celery import exchanges\n"
+        "app.conf.worker_direct = True\n"
+        "exchanges.BINDING_TTL_SECONDS, exchanges.RENEWAL_SECONDS = 3, 0.2"
+    )
+    worker = site.start("worker", "-Psolo", "-E", "-npod@test", app="brief")
+
+    def names():
+        stored = [*mesh.store.scan("celery", "kombu:"), *(one.name for one in mesh.queues.list())]
+        return [name for name in stored if "pod@test" in name or "pod.test" in name]
+
+    assert site.send("add", 1, 2).get(WAIT_SECONDS) == 3
+    assert site.app.control.ping(timeout=WAIT_SECONDS, limit=1)
+    eventually(lambda: names() == ['kombu:"C.dq2":["pod@test", null, "pod@test.dq2"]'])
+    kill(worker)
+    eventually(lambda: not names())
+
+
+def test_a_running_process_renews_the_bindings_of_its_temporary_queues(monkeypatch):
+    monkeypatch.setattr(exchanges, "RENEWAL_SECONDS", 0.05)
+    exchange = kombu.Exchange("renewed")
+    with connect("renewing-") as broker:
+        for name, auto_delete in (("temporary", True), ("durable", False)):
+            kombu.Queue(name, exchange, name, auto_delete=auto_delete)(broker).declare()
+        for key in mesh.store.scan("celery", 'kombu:"renewing-'):
+            mesh.store.set("celery", key, None)
+        renewed = eventually(lambda: broker.default_channel.get_table("renewed"))
+        assert renewed == [("temporary", None, "temporary")]
+        broker.default_channel.queue_delete("temporary")
+        assert broker.default_channel.get_table("renewed") == []
+
+
 def test_redis_options_are_honoured_or_reported(caplog):
     with connect("", priority_steps=[0, 5], queue_order_strategy="priority") as broker:
         queue = broker.SimpleQueue("steps")
@@ -510,6 +545,78 @@ def test_a_publish_takes_one_hand_off_and_one_transaction(monkeypatch):
     app.send_task("counted", queue="counted")
     assert hand_off.call_count == 1
     assert [len(call.args[0].changes) for call in transact.call_args_list] == [1]
+
+
+def last_index():
+    return http("GET", "/cluster")["commitIndex"]
+
+
+def test_a_task_takes_three_log_entries(site):
+    site.worker("-Qthree", "--without-mingle")
+    counts = []
+    for name in "abcde":
+        first = last_index() + 1
+        id = task_of(result := site.send("hold", name, queue="three", ignore_result=True)).id
+
+        def kinds_by_entry(first=first, id=id):
+            entries = http("GET", f"/cluster/nodes/n1/log?from={first}&limit=100")["entries"]
+            kinds = [[c["kind"] for c in e["commands"] if c.get("taskId") == id] for e in entries]
+            return list(filter(None, kinds))
+
+        # A task that finishes before its acknowledgement is logged takes one entry less.
+        eventually(lambda: ["record-step"] in kinds_by_entry())
+        (site.folder / name).touch()
+        assert outcome_of(result)[1] == "completed"
+        counts.append(len(kinds_by_entry()))
+    # The first task waits for its worker, and a slow Redis can cost another task an entry.
+    assert sorted(counts)[2] == 3
+
+
+def test_the_heartbeats_of_a_fleet_share_log_entries(site):
+    workers = [site.worker("-Psolo", "--without-mingle") for _ in range(8)]
+    state = site.app.events.State()
+    with site.app.connection() as connection:
+        receiver = site.app.events.Receiver(connection, {"*": state.event})
+        events = receiver.itercapture(timeout=WAIT_SECONDS, wakeup=False)
+        eventually(lambda: len(site.app.control.ping(timeout=3, limit=8)) == 8)
+        next(events)
+        started, first, count = time.monotonic(), last_index(), state.event_count
+        while state.event_count < count + 4 * len(workers):
+            next(events)
+        assert last_index() - first <= 2 * (time.monotonic() - started)
+        assert len(state.workers) == len(workers)
+
+        offline = []
+        receiver.handlers["worker-offline"] = offline.append
+        for worker in workers:
+            worker.terminate()
+        while len(offline) < len(workers):
+            next(events)
+
+
+def test_a_heartbeat_waits_in_the_background_and_is_stored_before_its_connection_closes(
+    site, monkeypatch
+):
+    monkeypatch.setattr(celery_worker, "pid", os.getpid())
+    connection = site.app.connection()
+    client, release = connection.transport.app, asyncio.Event()
+    transact, stored = client.store._transact, []
+
+    async def hold(transaction):
+        if transaction.max_wait_ms:
+            await release.wait()
+        result = await transact(transaction)
+        stored.append(transaction.max_wait_ms)
+        return result
+
+    monkeypatch.setattr(client.store, "_transact", hold)
+    with closing(connection):
+        dispatcher = site.app.events.Dispatcher(connection)
+        dispatcher.send("worker-heartbeat")
+        dispatcher.send("task-started")
+        eventually(lambda: stored)
+        client.connection.background.loop.call_soon_threadsafe(release.set)
+    assert stored == [0, 667]
 
 
 def test_a_publish_is_not_retried_after_its_deadline(monkeypatch):

@@ -15,6 +15,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -31,6 +32,8 @@ PREFIX = "kombu:"
 MAX_NOTICE_BYTES = 1_048_576
 #: Beyond this, a local queue drops its oldest message.
 MAX_LOCAL_MESSAGES = 100_000
+#: The binding of a temporary queue expires unless a process that has declared it is running.
+BINDING_TTL_SECONDS, RENEWAL_SECONDS = 7 * 86_400.0, 86_400.0
 
 #: A routing key, its pattern if the exchange is a topic, and a queue.
 Binding = tuple[str, str | None, str]
@@ -53,36 +56,59 @@ class Exchanges:
         self._app, self._key_prefix = app, key_prefix
         #: The keys of the bindings that a full Redis has yet to accept.
         self._postponed: set[str] = set()
+        #: The keys of the bindings that this process renews.
+        self._expiring: set[str] = set()
+        self._renewal: Future[None] | None = None
         self.local: dict[str, LocalQueue] = {}
         self._subscription: Subscription | None = None
         self._lock = threading.Lock()
         #: Set if the subscription has ended while there were local queues.
         self.is_interrupted = False
 
-    def bind(self, store: Store, exchange: str, binding: Binding, is_bound: bool = True) -> None:
-        key = _binding_prefix(self._scoped(exchange)) + json.dumps(binding)
-        self._postponed.discard(key)
+    def bind(self, store: Store, exchange: str, binding: Binding, expires: bool = False) -> None:
+        key, background = self._replace(exchange, binding), self._app.connection.background
+        if expires:
+            self._expiring.add(key)
+            self._renewal = self._renewal or background.start(self._renew())
         try:
-            store.set(self._queue, key, "1" if is_bound else None)
+            _write_if_allowed(store, self._write_of(key))
         except UnavailableError as error:
             # A worker must be able to start while Redis is full.
-            if error.code != "overloaded" or not is_bound:
+            if error.code != "overloaded":
                 raise
             self._postponed.add(key)
-            self._app.connection.background.start(self._bind_later(key))
-        except RefusedError as error:
-            # Routing by queue name needs no shared binding.
-            if error.code != "forbidden":
-                raise
+            background.start(self._bind_later(key))
+
+    def unbind(self, store: Store, exchange: str, binding: Binding) -> None:
+        deletion = Store.set_change(self._replace(exchange, binding), None)
+        _write_if_allowed(store, Transaction(queue=self._queue, changes=[deletion]))
+
+    def _replace(self, exchange: str, binding: Binding) -> str:
+        """Cancels the pending writes of a binding, and returns its key."""
+        key = _binding_prefix(self._scoped(exchange)) + json.dumps(binding)
+        self._postponed.discard(key)
+        self._expiring.discard(key)
+        return key
+
+    def _write_of(self, key: str) -> Transaction:
+        ttl = BINDING_TTL_SECONDS if key in self._expiring else None
+        return Transaction(queue=self._queue, changes=[Store.set_change(key, "1", ttl)])
 
     async def _bind_later(self, key: str) -> None:
-        write = Transaction(queue=self._queue, changes=[Store.set_change(key, "1")])
         while key in self._postponed:
             try:
-                await self._store._transact(write)
+                await self._store._transact(self._write_of(key))
                 self._postponed.discard(key)
             except UnavailableError:
                 await asyncio.sleep(RETRY_SECONDS)
+
+    async def _renew(self) -> None:
+        while True:
+            await asyncio.sleep(RENEWAL_SECONDS)
+            for key in self._expiring.copy():
+                with suppress(TaskmeshError):
+                    if key in self._expiring:
+                        await self._store._transact(self._write_of(key))
 
     def bindings(self, store: Store, exchange: str) -> list[Binding]:
         # Earlier releases stored bindings without the key prefix.
@@ -120,13 +146,18 @@ class Exchanges:
                 self._subscription.close()
                 self._subscription = None
 
-    def publish(self, exchange: str, routing_key: str, payload: str) -> Future[Any]:
+    def publish(
+        self, exchange: str, routing_key: str, payload: str, max_wait_ms: int = 0
+    ) -> Future[Any]:
+        """:param max_wait_ms: how long the notice may wait for a log entry that it can share"""
         text = f"{PREFIX}{json.dumps([self._scoped(exchange), routing_key])}\n{payload}"
         if len(text) > MAX_NOTICE_BYTES:
             rule = f"has {len(text)} bytes, but a broadcast, event or reply can have 1 MiB"
             raise invalid("message", f"{rule}: pass a reference")
-        changes = [self._store.publish_change(text)]
-        return self._store.start(Transaction(queue=self._queue, changes=changes))
+        notice = Transaction(queue=self._queue, changes=[self._store.publish_change(text)])
+        if max_wait_ms:
+            notice.may_wait, notice.max_wait_ms = True, max_wait_ms
+        return self._store.start(notice)
 
     def log_failure(self, sent: Future[Any]) -> None:
         if not sent.cancelled() and (error := sent.exception()):
@@ -169,6 +200,15 @@ class Exchanges:
 def exchanges_of(app: App, control_queue: str, key_prefix: str) -> PerProcess[Exchanges]:
     """Connections share it, because one may consume a reply queue that another has declared."""
     return PerProcess(lambda: Exchanges(app, control_queue, key_prefix))
+
+
+def _write_if_allowed(store: Store, write: Transaction) -> None:
+    try:
+        store.transact(write)
+    except RefusedError as error:
+        # Routing by queue name needs no shared binding.
+        if error.code != "forbidden":
+            raise
 
 
 def _binding_prefix(exchange: str) -> str:

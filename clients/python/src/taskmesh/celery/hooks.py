@@ -38,6 +38,8 @@ def install() -> None:
 def _on_worker_init(sender: Any, **_: Any) -> None:
     celery_worker.pid, celery_worker.name = os.getpid(), sender.hostname
     celery_worker.controller = sender
+    if interval := sender.options.get("heartbeat_interval"):
+        celery_worker.heartbeat_seconds = float(interval)
     Writer.is_process_dedicated = True
     # The consumer's own writes must not wait for memory.
     current_writer.set(None)

@@ -19,6 +19,7 @@ from importlib.metadata import version
 from typing import Any
 
 from celery._state import _get_active_apps
+from celery.utils.nodenames import WORKER_DIRECT_EXCHANGE
 from kombu.transport import virtual
 from kombu.utils.encoding import bytes_to_str
 from kombu.utils.json import dumps, loads
@@ -87,6 +88,9 @@ DISPATCH_SECONDS = 0.005
 GET_POLL_SECONDS = 0.02
 #: How long `basic_get` waits for a pending message, which a queue's limits may hold back.
 GET_SECONDS = 5.0
+HEARTBEAT_KEY = "worker.heartbeat"
+#: Celery considers a worker lost if a heartbeat is a whole interval late.
+HEARTBEAT_WAIT_SHARE = 1 / 3
 
 
 @dataclass
@@ -99,6 +103,7 @@ class CeleryWorker:
     #: Added to the prefetch count, which does not cover running tasks that are acknowledged.
     extra_slots: int = 0
     controller: Any = None
+    heartbeat_seconds: float = 2.0
     #: The slots of skipped requests that the pool has yet to get back.
     slots_to_free: int = 0
 
@@ -135,6 +140,8 @@ class Channel(virtual.Channel):
         #: By queue: the consumer's callback, and whether it sends no acknowledgements.
         self._receivers: dict[str, tuple[Callable[[Message], object], bool]] = {}
         self._local_queues: set[str] = set()
+        #: The latest queue that was declared with `auto_delete`. Its bindings follow.
+        self._temporary_queue: str | None = None
         self._limit = MAX_CONCURRENCY
         self._consumer: Consumer | None = None
         #: The queues of `_consumer`, by their names in the mesh.
@@ -145,7 +152,8 @@ class Channel(virtual.Channel):
         self._shared: dict[str, str] = {}
         self._stopped: list[Consumer] = []
         self._inbox: deque[HeldTask | Exception] = deque()
-        self._last_notice: Future[Any] | None = None
+        #: The latest notices that nothing waits for, by whether they are heartbeats.
+        self._last_notices: dict[bool, Future[Any]] = {}
         self._publish_store: DeadlineStore | None = None
         self.has_returned_messages = False
 
@@ -215,6 +223,7 @@ class Channel(virtual.Channel):
         )
 
     def _new_queue(self, queue: str, auto_delete: bool = False, **kwargs: Any) -> None:
+        self._temporary_queue = queue if auto_delete else None
         if auto_delete and REPLY_QUEUE.fullmatch(queue):
             self._exchanges.listen(queue, "", queue)
 
@@ -231,7 +240,8 @@ class Channel(virtual.Channel):
             if kind.type == "fanout" and not exchange.endswith(".pidbox"):
                 self._exchanges.bind(self._store, exchange, FANOUT)
         elif (exchange, binding) not in self._transport.bindings:
-            self._exchanges.bind(self._store, exchange, binding)
+            expires = queue == self._temporary_queue or exchange == WORKER_DIRECT_EXCHANGE.name
+            self._exchanges.bind(self._store, exchange, binding, expires)
             self._transport.bindings.add((exchange, binding))
 
     def queue_unbind(
@@ -241,7 +251,7 @@ class Channel(virtual.Channel):
         if local := self._exchanges.local.get(queue):
             local.routes -= {(exchange, ""), (exchange, _pattern_of(binding))}
         else:
-            self._exchanges.bind(self._store, exchange, binding, is_bound=False)
+            self._exchanges.unbind(self._store, exchange, binding)
             self._transport.bindings.discard((exchange, binding))
 
     def queue_delete(
@@ -337,12 +347,15 @@ class Channel(virtual.Channel):
 
     def _broadcast(self, exchange: str, routing_key: str, message: Any) -> None:
         self._transport.require_listener()
-        sent = self._exchanges.publish(exchange, routing_key, dumps(message))
-        # A worker's event loop must neither wait for commits nor restart because of an event.
         is_worker = celery_worker.pid == os.getpid()
-        if is_worker and (exchange.endswith(".pidbox") or self._has_events(exchange)):
+        is_event = is_worker and self._has_events(exchange)
+        is_heartbeat = is_event and routing_key == HEARTBEAT_KEY
+        wait = HEARTBEAT_WAIT_SHARE * celery_worker.heartbeat_seconds if is_heartbeat else 0
+        sent = self._exchanges.publish(exchange, routing_key, dumps(message), round(wait * 1000))
+        # A worker's event loop must neither wait for commits nor restart because of an event.
+        if is_event or (is_worker and exchange.endswith(".pidbox")):
             sent.add_done_callback(self._exchanges.log_failure)
-            self._last_notice = sent
+            self._last_notices[is_heartbeat] = sent
         else:
             wait_for(sent)
 
@@ -617,9 +630,9 @@ class Channel(virtual.Channel):
             self._flush()
             for queue in self._local_queues:
                 self._exchanges.forget(queue)
-            if self._last_notice is not None:
+            for sent in self._last_notices.values():
                 with suppress(TaskmeshError):
-                    wait_for(self._last_notice)
+                    wait_for(sent)
         super().close()
 
 

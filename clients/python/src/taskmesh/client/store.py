@@ -41,16 +41,20 @@ PAGE_SIZE = 1_000
 RETRY_SECONDS = 0.1
 #: The mesh recognizes a resent call for 15 minutes.
 MAX_RESEND_SECONDS = 600.0
+#: The longest `max_wait_ms`, plus the usual time for a try.
+HELD_TRY_SECONDS = 3.0
 
 
 class Store:
     """The building blocks for frameworks. Messages are those of `taskmesh.gen.transaction_pb2` and
     `taskmesh.gen.query_pb2`. The transactions of a process apply once each, in call order.
+    Those with `max_wait_ms` keep their order only among themselves, so they delay no others.
     """
 
     def __init__(self, connection: Callable[[], Connection]) -> None:
         self._connection = connection
-        self._session = PerProcess(lambda: Session(connection()))
+        self._session = PerProcess(lambda: Session(connection(), is_held=False))
+        self._held_session = PerProcess(lambda: Session(connection(), is_held=True))
 
     def transact(self, transaction: Transaction) -> TransactionResult:
         """Returns once the transaction is durable. If a condition failed, `applied` is false.
@@ -144,10 +148,11 @@ class Store:
         return Change(submit=SubmitChange(request=request, external_id=external_id))
 
     async def _transact(self, transaction: Transaction) -> TransactionResult:
+        sessions = self._held_session if transaction.max_wait_ms else self._session
         # The app may have been closed or redirected.
-        if (session := self._session.get()).mesh is not self._connection().mesh:
-            self._session.pop()
-            session = self._session.get()
+        if (session := sessions.get()).mesh is not self._connection().mesh:
+            sessions.pop()
+            session = sessions.get()
 
         def send() -> Awaitable[TransactionResult]:
             name_writer(transaction)
@@ -216,10 +221,19 @@ class Subscription:
 
 
 class Session:
-    """Numbers calls, so that the mesh recognizes a resent one. Used only in the background loop."""
+    """Numbers calls, so that the mesh recognizes a resent one. Used only in the background loop.
 
-    def __init__(self, connection: Connection) -> None:
+    :param is_held: whether the leader holds its calls. They are rare and not urgent, so a stream's
+        heartbeats and a check of the leader would cost more than the calls themselves
+    """
+
+    def __init__(self, connection: Connection, is_held: bool) -> None:
         self._connection, self.mesh = connection, connection.mesh
+        self._call_options: dict[str, Any] = (
+            {"first_try_seconds": HELD_TRY_SECONDS, "checks_leader": False}
+            if is_held
+            else {"stream": lambda node: node.queues.StreamTransactions}
+        )
         self._id, self._sequence = str(uuid.uuid4()), 0
         self._batcher = Batcher(self._send_all, connection.retry_for, time.monotonic, expires=True)
 
@@ -243,7 +257,7 @@ class Session:
             request,
             retry_for,
             is_write=True,
-            stream=lambda node: node.queues.StreamTransactions,
+            **self._call_options,
         )
         return BatchResponse(
             [error_of(r.rejected) if r.HasField("rejected") else r for r in response.results]
@@ -256,7 +270,7 @@ async def _call(
     request: Any,
     retry_for: float,
     is_write: bool = False,
-    stream: Method | None = None,
+    **options: Any,
 ) -> Any:
     """Unlike `Mesh.call`, it also retries temporary rejections, as while Redis is rebuilt."""
     deadline, may_be_applied = time.monotonic() + retry_for, False
@@ -268,7 +282,7 @@ async def _call(
                 lambda _: request,
                 retry_for=deadline - time.monotonic(),
                 is_write=is_write,
-                stream=stream,
+                **options,
             )
         except TaskmeshError as error:
             may_be_applied |= is_write and error.code == "outcome_unknown"

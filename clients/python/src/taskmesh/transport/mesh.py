@@ -113,6 +113,7 @@ class Mesh:
         stream: Method | None = None,
         on_delivery: Callable[[int], None] | None = None,
         checks_version: bool = True,
+        checks_leader: bool = True,
     ) -> Any:
         """Calls a node, with retries, and returns its response.
 
@@ -122,6 +123,7 @@ class Mesh:
             response leaves its outcome unknown
         :param stream: the stream that carries `method`
         :param on_delivery: replaces `Delivery.count` of the current call
+        :param checks_leader: if not, a known leader is checked only with the members
         """
         if on_delivery is None and is_write and (delivery := current_delivery.get()):
             on_delivery = delivery.count
@@ -136,7 +138,8 @@ class Mesh:
         was_sent = may_be_applied = False
         error: TaskmeshError = no_node(f"cannot connect to {', '.join(self._nodes)}")
         while True:
-            await self._refresh_leader()
+            if checks_leader or self._leader is None:
+                await self._refresh_leader()
             for node in self._nodes_by_preference(is_write):
                 if not await self._is_reachable(node):
                     continue
