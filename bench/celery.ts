@@ -3,6 +3,7 @@
 import { Option } from "commander";
 import { integerParser } from "../src/cli/context.js";
 import type { Settings } from "./celery/deployment.js";
+import { countLogEntries, type EntriesPlan } from "./celery/log-entries.js";
 import { compareWithRabbitMq } from "./celery/production.js";
 import { requireRabbitMq } from "./celery/rabbitmq.js";
 import { compareWithRedis } from "./celery/redis.js";
@@ -10,14 +11,27 @@ import { type Plan, type Workload, WORKLOADS } from "./celery/workloads.js";
 import { installPython } from "./headline/environments.js";
 import { benchmark, run } from "./measuring/command.js";
 
-interface Options extends Omit<Plan, "workloads">, Omit<Settings, "python"> {
+interface Options extends Omit<Plan, "workloads">, EntriesPlan, Omit<Settings, "python"> {
   readonly workloads?: readonly Workload[];
   readonly production?: true;
+  readonly entries?: true;
   readonly python?: string;
 }
 
 const command = benchmark("celery", "The same Celery application on a three-node mesh and Redis.")
   .option("--production", "compare three machines from init with three RabbitMQ nodes, over TLS")
+  .addOption(
+    new Option(
+      "--entries",
+      "count the log entries of a task and of idle workers instead",
+    ).conflicts(["production", "workloads"]),
+  )
+  .option(
+    "--idle-workers <count>",
+    "the workers of --entries",
+    integerParser("--idle-workers", 1, 200),
+    30,
+  )
   .addOption(
     new Option("--workloads <names...>", "run only these workloads").choices(
       Object.keys(WORKLOADS),
@@ -44,6 +58,7 @@ async function main(options: Options): Promise<void> {
   else if (workloads.includes("freeze"))
     command.error("The freeze workload requires --production.");
   const settings = { ...options, python: options.python ?? installPython() };
+  if (options.entries) return countLogEntries(options, settings);
   const compare = production ? compareWithRabbitMq : compareWithRedis;
   await compare({ ...options, workloads }, settings);
 }

@@ -49,6 +49,11 @@ export interface Takeover {
   stop(): Promise<void>;
 }
 
+interface WorkerOptions {
+  readonly otherQueues?: readonly string[];
+  readonly flags?: readonly string[];
+}
+
 export class Deployment {
   readonly #settings: Settings;
   readonly #env: NodeJS.ProcessEnv;
@@ -101,7 +106,7 @@ export class Deployment {
     await this.#waitForTasks(queue, 1);
     // Only the survivor consumes this task, which shows that it is ready.
     await this.#submit("noop", probes, 1);
-    const survivor = await this.#startWorker(probes, 1, queue);
+    const survivor = await this.#startWorker(probes, 1, { otherQueues: [queue] });
     await this.#waitForTasks(probes, 1);
     const killedAtMs = Date.now();
     await victim.stop();
@@ -135,6 +140,29 @@ export class Deployment {
     };
   }
 
+  /** Starts a worker without heartbeats, and returns a function that runs one task on it. */
+  async startSilentWorker(): Promise<(type: TaskType) => Promise<void>> {
+    const queue = this.#newQueue();
+    await this.#startWorker(queue, 1, { flags: ["--without-heartbeat"] });
+    let tasks = 0;
+    const runTask = async (type: TaskType): Promise<void> => {
+      await this.#submit(type, queue, 1);
+      await this.#waitForTasks(queue, ++tasks);
+    };
+    await runTask("noop");
+    return runTask;
+  }
+
+  /** Starts one worker after another, which spreads their heartbeats. A task shows that each is ready. */
+  async startIdleWorkers(count: number): Promise<void> {
+    for (let started = 0; started < count; started += 1) {
+      const queue = this.#newQueue();
+      await this.#submit("noop", queue, 1);
+      await this.#startWorker(queue, 1);
+      await this.#waitForTasks(queue, 1);
+    }
+  }
+
   async stop(): Promise<void> {
     await Promise.all([this.#producer, ...this.#programs].map((program) => program.stop()));
     rmSync(this.#logs, { recursive: true });
@@ -162,12 +190,12 @@ export class Deployment {
   async #startWorker(
     queue: string,
     concurrency: number,
-    ...otherQueues: readonly string[]
+    { otherQueues = [], flags = [] }: WorkerOptions = {},
   ): Promise<Program> {
     const worker = this.#newProgram("worker", queue);
     const command = ["-m", "celery", "-A", "application", "worker", "--without-mingle"];
     const options = ["-n", queue, "-c", String(concurrency), "-Q", [queue, ...otherQueues].join()];
-    await worker.run(this.#settings.python, ...command, ...options);
+    await worker.run(this.#settings.python, ...command, ...options, ...flags);
     return worker;
   }
 
