@@ -1,5 +1,7 @@
 // Parses all external JSON by the same rules: request bodies, task data and handler results. It rejects text
 // that would not survive a round trip.
+import { type Payload, payloadText } from "../../wire/payload.js";
+import { isPlainJson } from "./json-scan.js";
 import { tokenFault } from "./json-tokens.js";
 import { findIllFormedPath, WELL_FORMED_RULE } from "./text-rule.js";
 
@@ -8,6 +10,9 @@ export const MAX_JSON_DEPTH = 100;
 
 /** Captured at load, because this also runs alongside handlers, which may replace `JSON.parse`. */
 const { parse } = JSON;
+
+/** A shorter text is parsed as quickly as it is converted to bytes. */
+const MIN_SCANNED_LENGTH = 512;
 
 /** Maximum number of path segments in an error. */
 const MAX_PATH_SEGMENTS = 10;
@@ -50,13 +55,20 @@ export function readJson(text: string, maxDepth: number): JsonParseResult {
 }
 
 /** Validates task data or a result. Returns undefined if it is valid. */
-export function jsonFaultOf(text: string): JsonFault | undefined {
+export function jsonFaultOf(json: Payload): JsonFault | undefined {
+  if (json.length >= MIN_SCANNED_LENGTH && passesScan(json)) return undefined;
+  const text = payloadText(json);
   const result = readJson(text, MAX_JSON_DEPTH);
   if (result.kind === "fault") return result.fault;
   // In well-formed text, only an escape can produce an unpaired surrogate.
   if (!text.includes("\\u") && text.isWellFormed()) return undefined;
   const path = findIllFormedPath(result.value);
   return path === undefined ? undefined : { path, problem: WELL_FORMED_RULE, isSyntax: false };
+}
+
+function passesScan(json: Payload): boolean {
+  if (typeof json !== "string") return isPlainJson(json, MAX_JSON_DEPTH);
+  return json.isWellFormed() && isPlainJson(Buffer.from(json), MAX_JSON_DEPTH);
 }
 
 /** Statistics collected while walking a value. */
