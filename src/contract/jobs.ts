@@ -16,6 +16,11 @@ export const JOB_VARIABLES = ["job/data", "job/attempts"] as const;
 export const COUNTS_STALLS_LABEL = "bullmq-counts-stalls";
 export const SCHEDULER_PREFIX = "scheduler/";
 
+const DATA_LENGTH = ',"dataLength":';
+const MEASURED_DATA = /^(\d+),"data":/;
+/** Shorter data is parsed quickly, and its length would add noticeably to the memory of a backlog. */
+const MIN_MEASURED_LENGTH = 512;
+
 /** The options and headers that tie a job to its ID, its time or other jobs. */
 const UNCOPIED =
   /^(jobId|parent|delay|timestamp|prevMillis|repeat.*|deduplication|.+OnFailure|telemetry|eta|expires|group.*|parent_id)$/;
@@ -31,7 +36,8 @@ export function jobOf(
   [newData, attempts]: readonly (string | undefined)[] = [],
 ): Job | undefined {
   const framework = frameworkOf(task);
-  const stored = framework && tryParse(task.data);
+  const parts = framework === "bullmq" ? splitEnvelope(task.data) : undefined;
+  const stored = parts ? { ...parts.fields, data: null } : framework && tryParse(task.data);
   if (framework === undefined || stored === undefined) return undefined;
   const idOr = (id: unknown): string => task.externalId ?? (typeof id === "string" ? id : task.id);
   if (framework === "celery") {
@@ -54,7 +60,7 @@ export function jobOf(
     framework,
     id: idOr(id),
     name: typeof name === "string" ? name : "",
-    data: text ?? JSON.stringify(data ?? null),
+    data: text ?? parts?.data ?? JSON.stringify(data ?? null),
     exhausted: Number(fieldsOf(tryParse(attempts))["made"]) >= task.maxAttempts || undefined,
   };
 }
@@ -69,7 +75,7 @@ export function withJobData(task: TaskKind & Pick<Task, "data">, jobData: string
   return JSON.stringify(
     frameworkOf(task) === "celery"
       ? withArguments(fieldsOf(stored), data)
-      : { ...bullmqEnvelope(stored), json: undefined, data },
+      : { ...bullmqEnvelope(stored), json: undefined, dataLength: undefined, data },
   );
 }
 
@@ -83,7 +89,8 @@ export function editedJob(task: TaskKind & Pick<Task, "data" | "job">, edit: str
   const [stored, sent] = [tryParse(task.data), tryParse(edit)];
   if (!isEnvelope(task, stored, sent)) return withJobData(task, edit);
   const kept = frameworkOf(task) === "celery" ? fieldsOf(stored) : bullmqEnvelope(stored);
-  return JSON.stringify({ ...kept, data: undefined, json: undefined, ...fieldsOf(sent) });
+  const edited = { ...kept, data: undefined, json: undefined, ...fieldsOf(sent) };
+  return JSON.stringify({ ...edited, dataLength: undefined });
 }
 
 function isEnvelope(task: TaskKind & Pick<Task, "job">, stored: unknown, data: unknown): boolean {
@@ -141,6 +148,29 @@ export function copyOfJob(
  */
 export function bullmqOptionsOf(task: TaskKind & { readonly data: unknown }): Fields | undefined {
   return frameworkOf(task) === "bullmq" ? fieldsOf(bullmqEnvelope(task.data)["opts"]) : undefined;
+}
+
+/**
+ * Joins the parts of a BullMQ envelope. Long data is preceded by its length, so that `splitEnvelope` can find it.
+ * @param fields a JSON object without its closing brace
+ */
+export function joinEnvelope(fields: string, data: string): string {
+  const length = data.length < MIN_MEASURED_LENGTH ? "" : `${DATA_LENGTH}${data.length}`;
+  return `${fields}${length},"data":${data}}`;
+}
+
+/**
+ * Parses a BullMQ envelope, except for its data. Undefined if the data has no length, or if a client that ignores the
+ * length has changed the envelope.
+ */
+export function splitEnvelope(text: string): { fields: Fields; data: string } | undefined {
+  const end = text.indexOf(DATA_LENGTH);
+  const match = end < 0 ? null : MEASURED_DATA.exec(text.slice(end + DATA_LENGTH.length));
+  if (match === null) return undefined;
+  const data = match.input.slice(match[0].length, -1);
+  // If the match is inside an option, the text before it is not a whole object.
+  const fields = data.length === Number(match[1]) ? tryParse(`${text.slice(0, end)}}`) : undefined;
+  return fields === undefined ? undefined : { fields: fieldsOf(fields), data };
 }
 
 /** Another client may send the data without an envelope. */

@@ -4,7 +4,7 @@ import type { JobJson, JobProgress, JobsOptions, JobState, ParentKeys } from "bu
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
-import { bullmqEnvelope, RETRIES_KEY } from "../../contract/jobs.js";
+import { bullmqEnvelope, joinEnvelope, RETRIES_KEY, splitEnvelope } from "../../contract/jobs.js";
 import type { FoundTask } from "../../gen/mesh/v1/query.js";
 import { AttemptOutcome, KeyScope, type Task, TaskState } from "../../gen/mesh/v1/task.js";
 import { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
@@ -139,16 +139,19 @@ export function encodeEnvelope(envelope: Envelope, data: string): string {
   // Redis does not store an option that is null.
   if (head.includes(":null"))
     head = JSON.stringify(envelope, (_, value: unknown) => value ?? undefined).slice(0, -1);
-  const text = `${head},"data":${data}}`;
+  const text = joinEnvelope(head, data);
   return jsonFaultOf(text) === undefined ? text : `${head},"json":${JSON.stringify(data)}}`;
 }
 
 /** Another client may omit fields, which get their defaults, or send the data without an envelope. */
 export function decodeEnvelope(text: string, createdAtMs: number): Pick<Job, "envelope" | "data"> {
-  type Stored = Partial<Envelope & { data: unknown; json: string | undefined }>;
-  const stored = bullmqEnvelope(JSON.parse(text || "null")) as Stored;
-  const data = stored.json ?? JSON.stringify(stored.data);
-  stored.data = stored.json = undefined;
+  type Stored = Partial<
+    Envelope & { data: unknown; dataLength: unknown; json: string | undefined }
+  >;
+  const parts = splitEnvelope(text);
+  const stored = (parts?.fields ?? bullmqEnvelope(JSON.parse(text || "null"))) as Stored;
+  const data = stored.json ?? parts?.data ?? JSON.stringify(stored.data);
+  stored.data = stored.dataLength = stored.json = undefined;
   return { envelope: Object.assign({ name: "", opts: {}, timestamp: createdAtMs }, stored), data };
 }
 
