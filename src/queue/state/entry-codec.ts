@@ -1,7 +1,9 @@
 // Encodes and decodes the commands of a log entry. Decoding needs nothing but the entry itself.
 import { isSameBackoff } from "../../contract/resources/task.js";
 import { type Assignment, type Command, CommandBatch } from "../../gen/mesh/v1/command.js";
+import type { Payload } from "../../wire/payload.js";
 import { WireReader } from "../../wire/reader.js";
+import { submissionsOf } from "./definition-rules.js";
 
 /** The fields that `Assignment.like_previous` omits, at their defaults. Part of the log format. */
 const OMITTED = {
@@ -44,7 +46,15 @@ export function decodeBatch(data: Uint8Array): CommandBatch {
 }
 
 function hasPayloadViews({ kind }: Command): boolean {
-  return kind?.$case === "submit" && kind.value.tasks.some(({ data }) => typeof data !== "string");
+  if (kind?.$case === "submit") return kind.value.tasks.some(({ data }) => isView(data));
+  if (kind?.$case !== "transact") return false;
+  for (const { changes } of kind.value.transactions)
+    for (const { task } of submissionsOf(changes)) if (isView(task?.value.data)) return true;
+  return false;
+}
+
+function isView(data: Payload | undefined): boolean {
+  return typeof data === "object";
 }
 
 function compactAssignments(command: Command): Command {

@@ -11,8 +11,10 @@ import { submissionsOf } from "./definition-rules.js";
 const MAX_BYTES = 16 * 1_024 * 1_024;
 /** Estimated memory of a definition, apart from its data. */
 const OVERHEAD_BYTES = 600;
-/** Larger data costs more to copy on every node than to read on one. */
-const MAX_DATA_LENGTH = 16_384;
+/** Larger data stays a view of its log entry, because every node would pay for the copy. */
+const MAX_COPIED_LENGTH = 16_384;
+/** Larger data would evict the definitions of many tasks. */
+const MAX_DATA_LENGTH = MAX_BYTES / 16;
 
 interface Entry {
   /** By position in the log entry. */
@@ -35,7 +37,7 @@ export class ListedDefinitions {
   /** Counts positions as command-encoder.ts does. */
   add(index: number, commands: readonly Command[]): void {
     const tasks = new Map<number, TaskDefinition>();
-    let [position, bytes] = [0, 0];
+    let [position, bytes, viewedBytes] = [0, 0, 0];
     for (const { kind } of commands) {
       // Whether its submissions take positions depends on whether it is a duplicate.
       if (kind?.$case === "operate") break;
@@ -49,14 +51,19 @@ export class ListedDefinitions {
             task?.$case === "definition" &&
             task.value.data.length <= MAX_DATA_LENGTH
           ) {
-            tasks.set(position, { ...task.value, data: payloadText(task.value.data) });
-            bytes += OVERHEAD_BYTES + task.value.data.length;
+            const { data: logged } = task.value;
+            const data = logged.length <= MAX_COPIED_LENGTH ? payloadText(logged) : logged;
+            tasks.set(position, { ...task.value, data });
+            bytes += OVERHEAD_BYTES;
+            if (typeof data === "string") bytes += data.length;
+            else viewedBytes = data.buffer.byteLength;
           }
           position += 1;
         }
       }
     }
     if (tasks.size === 0) return;
+    bytes += viewedBytes;
     this.#entries.set(index, { tasks, bytes });
     this.#bytes += bytes;
     while (this.#bytes > MAX_BYTES) this.#bytes -= this.#entries.takeOldest()?.bytes ?? this.#bytes;

@@ -12,6 +12,8 @@ const SUBMISSION_METHODS: ReadonlySet<string> = new Set([
   "submitTask",
   "submitTasks",
   "streamSubmissions",
+  "transact",
+  "streamTransactions",
 ]);
 
 /** A placeholder for a request that could not be decoded. */
