@@ -31,6 +31,7 @@ import { pathPrefix } from "./http/public-address.js";
 import type { RoutedName } from "../contract/operations.js";
 import { ENDPOINTS } from "./routes/index.js";
 import { STEP_LIMITS } from "../contract/input/request-limits.js";
+import { maxBodyBytes } from "../platform/config/scheduling-schema.js";
 
 /** How often to check for incomplete requests that have timed out. Node.js's default is 30 s. */
 const REQUEST_CHECK_INTERVAL_MS = 1_000;
@@ -67,7 +68,7 @@ export function buildServer(options: ServerOptions): FastifyInstance {
     headersTimeout: limits.requestTimeoutMs,
   };
   const app = fastify({
-    bodyLimit: options.config.limits.bodyBytes,
+    bodyLimit: maxBodyBytes(options.config.limits),
     requestTimeout: limits.requestTimeoutMs,
     http: timeouts,
     ...httpsOptions(certificates, timeouts),

@@ -45,6 +45,12 @@ export interface SubmissionDefaults {
   readonly backoff: Backoff;
   /** Maximum size of `data` as JSON text. */
   readonly maxDataBytes: number;
+  /** Replaces it in a transaction, and for a request with `largeData`. Default: the same. */
+  readonly maxLargeDataBytes?: () => number;
+}
+
+export function maxLargeDataBytesOf(defaults: SubmissionDefaults): number {
+  return defaults.maxLargeDataBytes?.() ?? defaults.maxDataBytes;
 }
 
 /**
@@ -83,7 +89,9 @@ export function defineTask(
   );
   const debounce = checkedDebounce(request);
   const runAtMs = resolveRunAtMs(debounce ?? request, nowMs);
-  const data = checkedData(request.data, defaults.maxDataBytes);
+  const maxBytes =
+    request.largeData === true ? maxLargeDataBytesOf(defaults) : defaults.maxDataBytes;
+  const data = checkedData(request.data, maxBytes);
   const backoff = checkedBackoff(request.backoff, defaults.backoff);
   const deadlineMs = checkedDeadline(request.deadlineMs, runAtMs - nowMs);
   const uniqueKey = checkedKey("uniqueKey", request.uniqueKey);
@@ -291,7 +299,7 @@ function checkedData(data: Payload, maxBytes: number, name = "data"): Payload {
   if (Buffer.byteLength(data) > maxBytes) {
     requireThat(false, name, `must have at most ${maxBytes} bytes as JSON`);
   }
-  const fault = jsonFaultOf(payloadText(data));
+  const fault = jsonFaultOf(data);
   if (fault !== undefined) {
     const syntaxRule = 'must be JSON text, such as "\\"hello\\"" or "{\\"ms\\":5}"';
     const field = [name, ...fault.path].join(".");

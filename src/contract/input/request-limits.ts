@@ -36,10 +36,11 @@ export const STEP_LIMITS = {
   nameLength: 256,
   /** In UTF-16 code units. Leaves room for the number of any slot, so that no SDK shortens the name of its wait. */
   queuedNameLength: 250,
-  valueBytes: 1_048_576,
+  /** Of an event. value-limits.ts has the limit for a step. */
+  eventValueBytes: 1_048_576,
   /** Per task, including waits. */
   steps: 10_000,
-  stepBytes: 8 * 1_048_576,
+  stepBytes: 64 * 1_048_576,
   /** Per task. */
   events: 10_000,
   eventBytes: 8 * 1_048_576,
@@ -47,7 +48,7 @@ export const STEP_LIMITS = {
   reservedSteps: 40_000,
   reservedStepBytes: 16 * 1_048_576,
   reservedEvents: 40_000,
-  reservedEventBytes: 8 * 1_048_576,
+  reservedEventBytes: 32 * 1_048_576,
   /** Sleeps and events that a task waits for at the same time. */
   openWaits: 1_000,
   stepsPerCall: 1_000,

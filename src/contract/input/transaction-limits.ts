@@ -5,8 +5,11 @@ export const TRANSACTION_LIMITS = {
   submissions: 10_000,
   /** Conditions and changes per call. */
   items: 200_000,
-  /** Per call, as the text of its data, results, keys, values and notices. */
-  bytes: 16 * 1_048_576,
+  /**
+   * Per call, as the text of its data, results, keys, values and notices. It holds two values of the largest size, and
+   * still fits in one message between nodes after encryption.
+   */
+  bytes: 40 * 1_048_576,
   /** Calls of one session that may be in flight. */
   callsInFlight: 16,
   /** How long a call can be sent again. As in transaction-commands.lua. */

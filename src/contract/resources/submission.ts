@@ -159,6 +159,7 @@ export function submitRequest(options: SharedOptions, resolved: Resolved): Submi
     within: undefined,
     acceptsUnknownType: undefined,
     matchesFinished: undefined,
+    largeData: undefined,
     metadata: options.metadata ? { ...options.metadata } : {},
   } satisfies Complete<SubmitTaskRequest>;
 }

@@ -290,6 +290,10 @@ export const TASK = table<Task, "unopened">()({
     "Set once a failure or cancellation has started the undos of its steps.",
   ).optional(),
   payloadHidden,
+  valuesOmitted: literal(true)
+    .describe('Set if a list has replaced large `data` or a large `result` with "(omitted)".')
+    .via<boolean>(() => true)
+    .optional(false),
 });
 
 /** A task in a flow, without its payloads. */
@@ -523,6 +527,7 @@ function canUseCachedJson(task: Task): boolean {
     task.children === undefined &&
     task.rollback === undefined &&
     task.payloadHidden !== true &&
+    task.valuesOmitted !== true &&
     task.idempotencyKey === "" &&
     task.uniqueKey === "" &&
     task.keyScope === undefined &&

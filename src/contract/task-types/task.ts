@@ -31,6 +31,8 @@ export interface Task<Data = unknown, Result = unknown> extends ValueOf<typeof T
   readonly waitsFor: readonly string[];
   /** Set if the caller may not read `data`, `result` and `metadata`, which then hold placeholders. */
   readonly payloadHidden?: true;
+  /** Set if a list has replaced large `data` or a large `result` with "(omitted)". Read the task to get them. */
+  readonly valuesOmitted?: true;
 }
 
 /** Converts a protobuf task to its SDK form. The types of `data` and `result` are not checked. */

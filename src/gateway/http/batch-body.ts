@@ -4,6 +4,7 @@ import type { Config } from "../../platform/config/schema.js";
 import { endOfString } from "../../contract/input/json-tokens.js";
 import { parseJson } from "./request-body.js";
 import { HttpProblem, invalidField } from "./problem.js";
+import { maxBodyBytes } from "../../platform/config/scheduling-schema.js";
 
 /** An upper limit on the punctuation characters in all the fields of a task other than `data`. */
 const OPTIONS_PUNCTUATION = 1_024;
@@ -24,8 +25,9 @@ export type BatchItem =
  */
 export function* batchItems(
   { format, text }: BatchBody,
-  { batchItems: maxItems, bodyBytes }: Config["limits"],
+  limits: Config["limits"],
 ): Generator<BatchItem> {
+  const [maxItems, bodyBytes] = [limits.batchItems, maxBodyBytes(limits)];
   if (format === "json" && !/^[ \t\r\n]*\[/.test(text)) {
     // A syntax error is the more useful message, if the text is small enough to parse.
     if (!isOversized(text, bodyBytes)) parseJson(text);

@@ -17,7 +17,7 @@ import type { Item, JobRecord } from "../model/records.js";
 /** Another import may still hold a batch that was settled. */
 const RECEIPT_TTL_MS = 3_600_000;
 /** Leaves room for the rest of a batch. */
-const MAX_ITEM_WEIGHT = TRANSACTION_LIMITS.bytes / 2;
+const MAX_ITEM_WEIGHT = TRANSACTION_LIMITS.bytes - 4 * 1_048_576;
 const MISSING_PARENT = "its parent is not in the mesh";
 const NUMBER_TAKEN =
   "it has children, and the mesh has another job with its ID; remove one of them";

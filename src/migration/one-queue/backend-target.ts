@@ -31,6 +31,7 @@ import {
   type Target,
   TASK_REMOVED_REASON,
 } from "./target.js";
+import { maxJobDataBytes } from "../../platform/config/scheduling-schema.js";
 
 const ID_TAKEN = "its ID belongs to another job in the mesh; let BullMQ finish it";
 const NUMBER_TAKEN =
@@ -144,12 +145,13 @@ export class BackendTarget implements Target {
     const request = {
       ...requestOf(queue, job, { ...envelopeOf(queue, job), hasChanges }),
       runAtMs: dueAtMs,
+      largeData: true,
       // The task ID alone cannot detect a duplicate if the earlier copy was removed when it finished.
       idempotencyKey: importKeyOf(`backend:${queueKey}`, job.id, String(job.timestamp)),
       matchesFinished: !this.#isNumericId(job.id) || undefined,
     };
     if (this.#settings.dryRun === true) {
-      const { bodyBytes } = this.#settings.config.limits;
+      const bodyBytes = maxJobDataBytes(this.#settings.config.limits);
       if (Buffer.byteLength(payloadText(request.data)) > bodyBytes)
         return leftBehind(`data exceeds limits.bodyBytes (${bodyBytes})`);
       const existing = (await queue.findTask(queue.jobRef(job.id)))?.task;

@@ -31,6 +31,7 @@ import {
   type SchedulerOutcome,
   type Target,
 } from "./target.js";
+import { maxBodyBytes } from "../../platform/config/scheduling-schema.js";
 
 const BATCH_TIMEOUT_MS = 75_000;
 /** A server that rejects a large body may close the connection before its 413 can be read. */
@@ -113,8 +114,9 @@ export class TaskTarget implements Target {
     if (Number(runAt) > Date.now() + SUBMISSION_LIMITS.aheadMs) {
       return leftBehind("runAt must be within ten years");
     }
-    if (dataBytes(task) > config.limits.bodyBytes) {
-      return leftBehind(`data exceeds limits.bodyBytes (${config.limits.bodyBytes})`);
+    const maxBytes = maxBodyBytes(config.limits);
+    if (dataBytes(task) > maxBytes) {
+      return leftBehind(`data exceeds limits.bodyBytes (${maxBytes})`);
     }
     if (!config.tasks.acceptUnknownTypes && !this.#handledTypes.has(type)) {
       return leftBehind(`no worker handles type "${textOf(type)}"; start one or pass --type`);

@@ -67,6 +67,7 @@ export function createReads(
     events,
     keyring,
     maxWaitMs: config.limits.waitMs,
+    maxDataBytes: config.limits.bodyBytes,
     now,
   });
   return { events, reads };

@@ -20,6 +20,7 @@ import type { NodeParts } from "./node-parts.js";
 import type { EventReporter } from "./event-log-wiring.js";
 import { describeFailure } from "../../worker/attempts/outcome.js";
 import { AssignmentLog } from "../tracing/assignment-log.js";
+import { maxValueBytesAt } from "../../contract/input/value-limits.js";
 
 export function createAgent(
   parts: NodeParts,
@@ -46,6 +47,7 @@ export function createAgent(
       handlers,
       places: host === undefined ? { thread: threads } : { thread: threads, host },
       nowMs: () => clocks.wallMs(),
+      maxResultBytes: () => maxValueBytesAt(machine.version.active),
       failed: (assignment, result) => writeFailure(loggerOf(assignment), assignment, result),
       line: (assignment, line) => writeLine(loggerOf(assignment), assignment, line),
     },

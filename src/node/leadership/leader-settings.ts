@@ -5,6 +5,7 @@ import type { Config } from "../../platform/config/schema.js";
 import type { BalancerSettings } from "../../queue/balancing/policies.js";
 import { BackoffType } from "../../gen/mesh/v1/task.js";
 import type { LeaderSettings } from "../../queue/leader/leader.js";
+import { maxBodyBytes, maxJobDataBytes } from "../../platform/config/scheduling-schema.js";
 
 export function leaderSettings(config: Config): LeaderSettings {
   const { raft, retries, worker, limits, tasks, retention, queue, queues, balancer } = config;
@@ -36,7 +37,8 @@ export function leaderSettings(config: Config): LeaderSettings {
         maxMs,
         jitter,
       },
-      maxDataBytes: limits.bodyBytes,
+      maxDataBytes: maxBodyBytes(limits),
+      maxLargeDataBytes: () => maxJobDataBytes(limits),
     },
   };
 }

@@ -16,6 +16,7 @@ import type { NodeContext } from "../context/node-context.js";
 import { BRIEF_CATCH_UP_TIMEOUT_MS, readCurrent } from "./catch-up.js";
 import { unlessUnavailable } from "./task-reads.js";
 import { WorkerView } from "./worker-view.js";
+import { maxBodyBytes } from "../../platform/config/scheduling-schema.js";
 
 interface FitnessView {
   findings(): FitnessFinding[];
@@ -66,7 +67,7 @@ export class ClusterView implements ClusterReads {
       version: machine.version.active,
       slackMs: Math.round(raft.slackMs) || undefined,
       balancerPolicy: config.balancer.policy,
-      maxDataBytes: config.limits.bodyBytes,
+      maxDataBytes: maxBodyBytes(config.limits),
       fitness: { findings: this.#fitness.findings(), machines: this.#fitness.machines },
     };
   }

@@ -92,6 +92,8 @@ export interface TaskReadsOptions {
   /** By default, encrypted values stay encrypted. */
   readonly keyring?: Keyring | undefined;
   readonly maxWaitMs: number;
+  /** See `ListQuery`. */
+  readonly maxDataBytes?: number | undefined;
   readonly now: () => number;
 }
 
@@ -134,8 +136,9 @@ export class NodeTaskReads implements TaskReads {
     if (request.linearizable === true) await this.waitForAcknowledged();
     // A lookup by key must behave like a read by ID, which also finds a task that was just submitted.
     else if (filtersByKey(query)) await this.#catchUp();
+    const { maxDataBytes } = this.#options;
     const { tasks, nextCursor, searched } = await this.#search((reader) =>
-      reader.list({ ...query, cursor: request.cursor || undefined }),
+      reader.list({ ...query, maxDataBytes, cursor: request.cursor || undefined }),
     );
     return { tasks: [...tasks], nextCursor: nextCursor ?? "", searched };
   }

@@ -27,6 +27,8 @@ export interface DeliveriesOptions extends DefinitionSources {
   readonly handBack: (running: RunningTask) => void;
   /** Whether the queue runs the tasks of each key in order. Default: none does. */
   readonly isOrdered?: ((queue: string) => boolean) | undefined;
+  /** Depends on the mesh version. Default: what every mesh accepts. */
+  readonly maxResultBytes?: (() => number) | undefined;
   /** Default: definitions are not encrypted. */
   readonly keyring?: Keyring | undefined;
   readonly logger: Pick<Logger, "debug" | "info">;
@@ -59,6 +61,7 @@ export class Deliveries extends DefinitionQueue {
             running,
             definition,
             hasOrderedKey(running, definition, this.#options.isOrdered),
+            this.#options.maxResultBytes?.(),
           ),
         );
       return true;
@@ -89,6 +92,7 @@ function taskToRun(
   { assignment, fence }: RunningTask,
   definition: TaskDefinition,
   isOrdered: boolean,
+  maxResultBytes: number | undefined,
 ): TaskToRun {
   const { taskId, attempt, maxAttempts, deadlineAtMs } = assignment;
   const { type, data, timeoutMs, traceparent, tracestate, after } = definition;
@@ -106,6 +110,7 @@ function taskToRun(
     after,
     createdAtMs: definition.createdAtMs,
     backoff: definition.backoff,
+    maxResultBytes,
     // A listed task is marked as edited if it has variables or children, which its worker must read as well.
     resumed: assignment.resumed ?? (assignment.place === undefined ? undefined : definition.edited),
     ordered: isOrdered ? true : undefined,

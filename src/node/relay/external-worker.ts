@@ -39,6 +39,7 @@ import {
 import type { LeaderLink, LinkChannel, LinkedAgent } from "./leader-link.js";
 import { Deliveries, type DeliveriesOptions } from "./deliveries.js";
 import { LineLimiter, sanitizeReport } from "./report-limits.js";
+import { SMALL_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
 export type AttemptChange = Extract<QueueChange, { readonly running: RunningTask | undefined }>;
 
@@ -239,7 +240,9 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
         break;
       case "reports": {
         const ownReports = message.value.reports.filter((one) => this.#isOwnAttempt(one));
-        if (ownReports.length > 0) channel.sendReports(ownReports.map(sanitizeReport));
+        const maxBytes = this.#options.maxResultBytes?.() ?? SMALL_VALUE_BYTES;
+        if (ownReports.length > 0)
+          channel.sendReports(ownReports.map((report) => sanitizeReport(report, maxBytes)));
         break;
       }
       case "progress":

@@ -14,7 +14,6 @@ import {
 import {
   truncateCause,
   truncateText,
-  DEFAULT_MAX_RESULT_BYTES,
   failure,
   MAX_ERROR_MESSAGE_LENGTH,
   MAX_ERROR_NAME_LENGTH,
@@ -28,18 +27,21 @@ const LEVELS: ReadonlySet<string> = new Set<LogLevel>(["debug", "info", "warn", 
 const MAX_CLOCK_ERROR_MS = 86_400_000;
 
 /** Truncates a report to the limits of the log. An invalid result becomes a non-retryable failure. */
-export function sanitizeReport(report: TaskReport): TaskReport {
-  return { ...report, outcome: sanitizeOutcome(report.outcome) };
+export function sanitizeReport(report: TaskReport, maxResultBytes: number): TaskReport {
+  return { ...report, outcome: sanitizeOutcome(report.outcome, maxResultBytes) };
 }
 
-function sanitizeOutcome(outcome: TaskReport["outcome"]): TaskReport["outcome"] {
+function sanitizeOutcome(
+  outcome: TaskReport["outcome"],
+  maxResultBytes: number,
+): TaskReport["outcome"] {
   switch (outcome?.$case) {
     case undefined: {
       const message = "the worker reported an unknown outcome";
       return { $case: "failure", value: failure("UnusableReport", message, true) };
     }
     case "result": {
-      const checked = resultOfJson(outcome.value, DEFAULT_MAX_RESULT_BYTES);
+      const checked = resultOfJson(outcome.value, maxResultBytes);
       if (checked.kind !== "failure") return outcome;
       return { $case: "failure", value: checked.failure };
     }

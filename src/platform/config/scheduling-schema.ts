@@ -4,6 +4,7 @@ import { ORDERED_CONCURRENCY_RULE } from "../../contract/input/concurrency-keys.
 import { NAME, NAME_RULE } from "../../contract/input/identifiers.js";
 import { QUEUE_LIMITS as MAX, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { milliseconds, integer } from "./value-types.js";
+import { MAX_JOB_DATA_BYTES, SMALL_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
 // The `queue`, `queues` and `balancer` sections control when and on which node tasks run.
 
@@ -175,8 +176,11 @@ export const retries = z
 export const limits = z
   .strictObject({
     bodyBytes: integer(1_024, 67_108_864)
-      .default(1_048_576)
-      .describe("Maximum request body size; larger requests return 413."),
+      .optional()
+      .describe(
+        "Maximum size of a task's data, and of a request body; larger requests return 413. " +
+          "Default: 1 MiB, but 16 MiB for the data of a BullMQ job.",
+      ),
     batchBodyBytes: integer(1_024, 268_435_456)
       .default(33_554_432)
       .describe("Maximum body size for POST /tasks/batch."),
@@ -202,3 +206,15 @@ export const limits = z
       ),
   })
   .prefault({});
+
+type BodyLimit = Pick<z.infer<typeof limits>, "bodyBytes">;
+
+/** The limit for a request body, and for the data of a native task. */
+export function maxBodyBytes({ bodyBytes }: BodyLimit): number {
+  return bodyBytes ?? SMALL_VALUE_BYTES;
+}
+
+/** The limit for data in a transaction, which is how frameworks add their jobs. */
+export function maxJobDataBytes({ bodyBytes }: BodyLimit): number {
+  return bodyBytes ?? MAX_JOB_DATA_BYTES;
+}

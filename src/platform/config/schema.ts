@@ -168,7 +168,7 @@ const raft = z
   })
   .prefault({});
 
-/** Half of this holds the largest result, or a full record of the largest notices. */
+/** Half of this holds the largest result in a record, or a full record of the largest notices. */
 export const MIN_EVENT_BYTES = 5_242_880;
 
 const events = z
@@ -183,7 +183,8 @@ const events = z
       .default(134_217_728)
       .describe(
         "Approximate maximum size of the event records; the oldest are removed first. It is " +
-          "lowered to 10% of Redis's maxmemory, but not below 5 MiB.",
+          "lowered to 10% of Redis's maxmemory, but not below 5 MiB. Results over 1.5 MiB have " +
+          "a separate limit of the same size.",
       ),
   })
   .prefault({});
@@ -364,7 +365,7 @@ export const configSchema = incompleteConfigSchema.superRefine((config, context)
     );
   }
   const isEncrypted = config.encryption.keysFile !== undefined;
-  if (isEncrypted && config.limits.bodyBytes > MAX_ENCRYPTED_BODY_BYTES) {
+  if (isEncrypted && (config.limits.bodyBytes ?? 0) > MAX_ENCRYPTED_BODY_BYTES) {
     reject(
       "limits.bodyBytes",
       `must be at most ${MAX_ENCRYPTED_BODY_BYTES} when encryption is enabled (encryption.keysFile)`,

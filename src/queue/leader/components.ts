@@ -41,7 +41,8 @@ import { VariableQuota } from "./requests/variable-quota.js";
 import { VariableWriter } from "./requests/variable-writer.js";
 import { Verdicts } from "./redis-pipeline/verdicts.js";
 import { WorkerDirectory } from "./scheduler/worker-directory.js";
-import { VERSION_5 } from "../../contract/input/mesh-versions.js";
+import { maxLargeDataBytesOf } from "../../contract/input/define-task.js";
+import { VERSION_5, VERSION_8 } from "../../contract/input/mesh-versions.js";
 
 /** Builds log entries: it batches commands, and assigns pending tasks to the workers' free slots. */
 export type Scheduler = Readonly<ReturnType<typeof createScheduler>>;
@@ -207,7 +208,13 @@ export function createRequestHandlers(
     types,
     quota,
     reserve,
-    defaults: settings.defaults,
+    defaults: {
+      ...settings.defaults,
+      maxLargeDataBytes: (): number =>
+        version() >= VERSION_8
+          ? maxLargeDataBytesOf(settings.defaults)
+          : settings.defaults.maxDataBytes,
+    },
   };
   const submissions = new Submissions(handlerParts);
   const operations = new Operations({ table: parts.operations, admission, reserve, proposer, now });

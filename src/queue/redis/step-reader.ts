@@ -13,7 +13,7 @@ import type { Keyspace } from "./keyspace.js";
 import { STEP, STEP_KIND } from "./records/layouts.js";
 
 const PAGE_STEPS = 1_000;
-/** A page may exceed this by one value, and still fits in a 4 MiB gRPC message. */
+/** A page may exceed this by one value. */
 const PAGE_BYTES = 1_048_576;
 
 const readScript = new RedisScript("steps-read.lua");

@@ -20,9 +20,14 @@ import { lookUpValues, readAll, readValues } from "./checked-reads.js";
 import { runPipeline, Keyspace } from "./keyspace.js";
 import { decodeVariables } from "./variable-reader.js";
 import { asNumber, asText, readPackedSequence } from "./records/message-pack.js";
+import { maxStoredBytes, SMALL_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
 /** Maximum data that `firstData` reads in one call. */
 const MAX_DATA_BYTES = 2 * 1024 * 1024;
+
+/** The placeholder for a value that is too large for a list. */
+const OMITTED = '"(omitted)"';
+const NO_KEYS: ReadonlySet<string> = new Set();
 
 type DetailLevel = "whole" | "without-stacks" | "without-jobs";
 
@@ -106,14 +111,45 @@ export class TaskStore extends Keyspace {
     return this.#assemble(decodeStates(ids, values), progress, "whole");
   }
 
-  /** Whole tasks in the order of `states`, optionally without the stack traces of their attempts. */
+  /**
+   * Whole tasks in the order of `states`, optionally without the stack traces of their attempts.
+   * @param omitted the keys of the values that are not read
+   */
   tasks(
     states: ReadonlyMap<string, RunState>,
     detail: DetailLevel = "whole",
     progress?: StoredProgress,
+    omitted = NO_KEYS,
   ): Promise<Task[]> {
     const startedIds = [...states].filter(([, { fence }]) => fence > 0).map(([id]) => id);
-    return this.#assemble(states, progress ?? this.#texts("progress", startedIds), detail);
+    return this.#assemble(states, progress ?? this.#texts("progress", startedIds), detail, omitted);
+  }
+
+  /**
+   * Tasks for a list, without stack traces and large values. A value that an earlier release could store is kept.
+   * @param maxDataBytes the limit for the data of a native task
+   */
+  async summaries(states: ReadonlyMap<string, RunState>, maxDataBytes: number): Promise<Task[]> {
+    const values = [...states].flatMap(([id, { queue }]) => [
+      { id, key: this.keys.result(id), maxBytes: SMALL_VALUE_BYTES },
+      { id, key: this.keys.data(id), maxBytes: maxDataBytes },
+      {
+        id,
+        key: this.keys.idempotent(variableKey(queue, id, JOB_VARIABLES[0])),
+        maxBytes: maxDataBytes,
+      },
+    ]);
+    const lengths = await runPipeline(this.redis, (pipeline) => {
+      for (const { key } of values) pipeline.strlen(key);
+    });
+    const large = values.filter(
+      ({ maxBytes }, i) =>
+        Number(lengths[i]) > maxStoredBytes(Math.max(SMALL_VALUE_BYTES, maxBytes)),
+    );
+    const omitted = new Set(large.map(({ key }) => key));
+    const tasks = await this.tasks(states, "without-stacks", undefined, omitted);
+    for (const task of tasks) if (large.some(({ id }) => id === task.id)) task.valuesOmitted = true;
+    return tasks;
   }
 
   /**
@@ -130,6 +166,7 @@ export class TaskStore extends Keyspace {
     states: ReadonlyMap<string, RunState>,
     progress: StoredProgress | Promise<StoredProgress>,
     detail: DetailLevel,
+    omitted = NO_KEYS,
   ): Promise<Task[]> {
     const stored = Array.from(states, ([id, state]) => ({
       id,
@@ -140,9 +177,12 @@ export class TaskStore extends Keyspace {
       .filter(({ state }) => state.result.kind === "elsewhere")
       .map(({ id }) => id);
     const [, progressById, results] = await Promise.all([
-      this.#loadData(stored.map(({ definition }) => definition)),
+      this.#loadData(
+        stored.map(({ definition }) => definition),
+        omitted,
+      ),
       progress,
-      this.#texts("result", resultIds),
+      this.#texts("result", resultIds, omitted),
     ]);
     const views = stored.flatMap(({ id, state, definition }) => {
       // The data is missing if the task was deleted or Redis was flushed since its state was read.
@@ -151,26 +191,26 @@ export class TaskStore extends Keyspace {
       const view = taskView(state, definition, result || undefined);
       return { ...view, ...progressOf(progressById.get(id), state.fence) };
     });
-    return this.#present(views, detail);
+    return this.#present(views, detail, omitted);
   }
 
-  async #loadData(definitions: readonly TaskDefinition[]): Promise<void> {
+  async #loadData(definitions: readonly TaskDefinition[], omitted = NO_KEYS): Promise<void> {
     const ids = definitions.filter(({ data }) => data === "").map(({ id }) => id);
-    const data = await this.#texts("data", ids);
+    const data = await this.#texts("data", ids, omitted);
     for (const definition of definitions) definition.data ||= data.get(definition.id) ?? "";
   }
 
-  async #present(views: readonly Task[], detail: DetailLevel): Promise<Task[]> {
+  async #present(views: readonly Task[], detail: DetailLevel, omitted = NO_KEYS): Promise<Task[]> {
     for (const view of views.filter(({ waitsFor }) => waitsFor.length > MAX_EXACT_WAITS))
       view.waitsFor = await this.#unfinishedDependencies(view);
     const shown = detail === "without-stacks" ? views.map(withoutStacks) : views;
     const tasks = shown.map((view) => decryptTask(view, this.keyring));
     const jobs = detail === "without-jobs" ? [] : tasks.filter(frameworkOf);
-    if (jobs.length > 0) await Promise.all(jobs.map((task) => this.#addJob(task)));
+    if (jobs.length > 0) await Promise.all(jobs.map((task) => this.#addJob(task, omitted)));
     return tasks;
   }
 
-  async #addJob(task: Task): Promise<void> {
+  async #addJob(task: Task, omitted: ReadonlySet<string>): Promise<void> {
     if (task.unopened !== undefined) return;
     // Only a BullMQ job that has started has variables, and its counters matter only once it is dead.
     const names =
@@ -178,16 +218,19 @@ export class TaskStore extends Keyspace {
         ? JOB_VARIABLES.slice(0, task.status === TaskStatus.DEAD ? 2 : 1)
         : [];
     const keys = names.map((name) => variableKey(task.queue, task.id, name));
+    const read = keys.filter((key) => !omitted.has(this.keys.idempotent(key)));
     const stored = await lookUpValues(
       this,
-      keys.map((key) => this.keys.idempotent(key)),
+      read.map((key) => this.keys.idempotent(key)),
     );
     try {
-      const values = keys.map((key, i) =>
-        stored[i]
-          ? decodeVariables([Buffer.from(key), stored[i]], 0, this.keyring)[0]?.value
-          : undefined,
-      );
+      const values = keys.map((key) => {
+        if (!read.includes(key)) return OMITTED;
+        const value = stored[read.indexOf(key)];
+        return value
+          ? decodeVariables([Buffer.from(key), value], 0, this.keyring)[0]?.value
+          : undefined;
+      });
       task.job = jobOf(task, values);
     } catch (error) {
       if (!(error instanceof DecryptionError)) throw error;
@@ -211,12 +254,16 @@ export class TaskStore extends Keyspace {
   async #texts(
     part: "data" | "result" | "progress",
     ids: readonly string[],
+    omitted = NO_KEYS,
   ): Promise<Map<string, string>> {
-    const keys = ids.map((id) => this.keys[part](id));
+    const readIds = ids.filter((id) => omitted.size === 0 || !omitted.has(this.keys[part](id)));
+    const keys = readIds.map((id) => this.keys[part](id));
     const values = await (part === "progress"
       ? readValues(this, [], keys)
       : readValues(this, keys));
-    return new Map(ids.map((id, i) => [id, values[i]?.toString() ?? ""]));
+    const texts = new Map(ids.map((id) => [id, OMITTED]));
+    for (const [i, id] of readIds.entries()) texts.set(id, values[i]?.toString() ?? "");
+    return texts;
   }
 }
 

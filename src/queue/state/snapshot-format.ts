@@ -26,8 +26,8 @@ export const RECOVERED_FORMAT = 2;
 export const STATE_LAYOUT = 4;
 
 const LENGTH_BYTES = 4;
-/** A chunk of a dump is about 1 MiB, plus one task with its data. */
-const MAX_FRAME_BYTES = 64 * 1024 * 1024;
+/** A chunk of a dump is about 1 MiB, plus one task with its data, result and steps. */
+const MAX_FRAME_BYTES = 256 * 1024 * 1024;
 /** Records of a table share a frame up to this size. */
 const TABLE_FRAME_BYTES = 256 * 1024;
 

@@ -5,16 +5,22 @@ import { QueueError, requireThat } from "../../contract/errors.js";
 import {
   defineEdit,
   defineTask,
+  maxLargeDataBytesOf,
   type SubmissionDefaults,
 } from "../../contract/input/define-task.js";
 import { isName, isUlid, NAME_RULE } from "../../contract/input/identifiers.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
-import { notUpgraded, VERSION_7 } from "../../contract/input/mesh-versions.js";
+import { notUpgraded, VERSION_7, VERSION_8 } from "../../contract/input/mesh-versions.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import {
   NUMBERED_PREFIX_LENGTH,
   TRANSACTION_LIMITS as LIMITS,
 } from "../../contract/input/transaction-limits.js";
+import {
+  MAX_JOB_DATA_BYTES,
+  maxValueBytesAt,
+  tooLargeRule,
+} from "../../contract/input/value-limits.js";
 import { checkText, VARIABLE_LIMITS } from "../../contract/input/variable-rules.js";
 import type { Finish, LoggedTransaction } from "../../gen/mesh/v1/command.js";
 import { AttemptOutcome, type TaskDefinition, TaskState } from "../../gen/mesh/v1/task.js";
@@ -144,8 +150,7 @@ class Definer {
     });
     if (outcome.$case === "completed") {
       const value = outcome.value || "null";
-      this.#checkText("attempt.completed", value);
-      requireThat(jsonFaultOf(value) === undefined, "attempt.completed", "must be valid JSON text");
+      this.#checkResult("attempt.completed", value);
       return finish({ $case: "completed", value });
     }
     const { name, message, stack } = outcome.value;
@@ -207,7 +212,8 @@ class Definer {
             variable?.key,
             value.$case === "text" ? value.value : "",
           );
-        if (value?.$case === "text") this.#checkText("set.text", value.value);
+        if (value?.$case === "text")
+          this.#checkText("set.text", value.value, this.#maxVariableBytes);
         if (value?.$case === "link") this.#checkTask(value.value, "set.link");
         break;
       }
@@ -269,9 +275,9 @@ class Definer {
     const id = numbered ? request.id + NUMBER_PADDING : request.id || ulid(nowMs);
     if (!isUlid(id)) throw invalidId("submit.request", numbered);
     const queue = this.#queueOf(request.queue);
-    const defined = defineTask({ ...request, queue }, id, nowMs, defaults);
+    const defined = defineTask({ ...request, queue, largeData: true }, id, nowMs, defaults);
     this.#footprint.submissions += 1;
-    this.#footprint.bytes += defined.data.length;
+    this.#footprint.bytes += Buffer.byteLength(defined.data);
     // Nodes may have cached a deleted task with this ID. They do not look up a listed or edited task by its ID.
     const marked = isListed || request.id === "" ? defined : { ...defined, edited: true };
     const value = completeTask(marked, request.acceptsUnknownType === true);
@@ -289,11 +295,11 @@ class Definer {
     if (data === undefined && priority === undefined) return edit;
     const isNamed = data === undefined || (task !== undefined && isById(task));
     requireThat(isNamed, "edit.task", "must have only an id if the edit has data");
-    this.#footprint.bytes += data?.length ?? 0;
+    this.#footprint.bytes += Buffer.byteLength(data ?? "");
     const { nowMs, defaults } = this.#context;
     return {
       ...edit,
-      data: defineEdit({ id: "", data, priority }, nowMs, defaults.maxDataBytes).data,
+      data: defineEdit({ id: "", data, priority }, nowMs, maxLargeDataBytesOf(defaults)).data,
     };
   }
 
@@ -328,9 +334,22 @@ class Definer {
     if (this.#context.version < VERSION_7) throw notUpgraded(field, VERSION_7);
     if (outcome === undefined) throw missing(`${field}.outcome`);
     requireThat(atMs > 0, `${field}.atMs`, "must be positive");
-    this.#checkText(`${field}.${outcome.$case}`, outcome.value);
-    const isValid = outcome.$case === "dead" || jsonFaultOf(outcome.value) === undefined;
-    requireThat(isValid, `${field}.completed`, "must be valid JSON text");
+    if (outcome.$case === "dead") this.#checkText(`${field}.dead`, outcome.value);
+    else this.#checkResult(`${field}.completed`, outcome.value);
+  }
+
+  #checkResult(field: string, json: string): void {
+    const [bytes, maxBytes] = [Buffer.byteLength(json), maxValueBytesAt(this.#context.version)];
+    if (bytes > maxBytes) requireThat(false, field, tooLargeRule(bytes, maxBytes));
+    this.#checkText(field, json, maxBytes);
+    requireThat(jsonFaultOf(json) === undefined, field, "must be valid JSON text");
+  }
+
+  /** A variable may hold the data of a job, so an operator's limit on data applies, but not below the usual one. */
+  get #maxVariableBytes(): number {
+    const { version, defaults } = this.#context;
+    const dataBytes = version >= VERSION_8 ? maxLargeDataBytesOf(defaults) : 0;
+    return Math.max(VARIABLE_LIMITS.valueBytes, Math.min(dataBytes, MAX_JOB_DATA_BYTES));
   }
 
   #checkParentage({ parent, resultKey, errorKey, onFailure }: Parentage, field: string): void {
@@ -393,9 +412,9 @@ class Definer {
     this.#footprint.growth.push({ queue, taskId, key, bytes: text.length });
   }
 
-  #checkText(field: string, text: string): void {
-    checkText(field, text, VARIABLE_LIMITS.valueBytes);
-    this.#footprint.bytes += text.length;
+  #checkText(field: string, text: string, maxBytes: number = VARIABLE_LIMITS.valueBytes): void {
+    checkText(field, text, maxBytes);
+    this.#footprint.bytes += Buffer.byteLength(text);
   }
 
   #queueOf(name: string): string {

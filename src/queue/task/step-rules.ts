@@ -9,6 +9,7 @@ import {
 import { isPlain } from "../../contract/input/text-rule.js";
 import { StepKind, type StepWrite, type Suspension } from "../../gen/mesh/v1/steps.js";
 import { MARKER } from "../state/step-markers.js";
+import { maxValueBytesAt, tooLargeRule } from "../../contract/input/value-limits.js";
 
 const NAME_RULE = `must have 1 to ${STEP_LIMITS.nameLength} characters and no control characters`;
 const UNDOABLE_RULE = `must start with "${MARKER.undoable}" if kind is UNDOABLE`;
@@ -17,7 +18,7 @@ const DURATION_RULE = `must be at most ${SUBMISSION_LIMITS.aheadMs} ms (ten year
 const WAKE_EVENT = new RegExp(`^${RESERVED_STEP_PREFIX}wake:\\d+$`);
 
 /** @throws QueueError "invalid_field" */
-export function checkStep({ kind, name, value, durationMs }: StepWrite): void {
+export function checkStep({ kind, name, value, durationMs }: StepWrite, version: number): void {
   const isWait = kind === StepKind.SLEEP || kind === StepKind.EVENT;
   const isUndoable = kind === StepKind.UNDOABLE;
   requireThat(
@@ -33,20 +34,32 @@ export function checkStep({ kind, name, value, durationMs }: StepWrite): void {
     "is required for a sleep",
   );
   requireThat((durationMs ?? 0) <= SUBMISSION_LIMITS.aheadMs, "durationMs", DURATION_RULE);
-  checkNameAndValue(name, value);
+  checkName(name);
+  checkValue(name, value, maxValueBytesAt(version));
 }
 
 /** @throws QueueError "invalid_field" */
-export function checkNameAndValue(name: string, value: string): void {
-  requireThat(isStepName(name), "name", NAME_RULE);
-  if (value === "") return;
-  const bytes = Buffer.byteLength(value);
-  if (bytes > STEP_LIMITS.valueBytes) {
+export function checkEvent(name: string, value: string, version: number): void {
+  checkName(name);
+  const isStepResult = name.startsWith(MARKER.late);
+  const [bytes, maxBytes] = [Buffer.byteLength(value), STEP_LIMITS.eventValueBytes];
+  if (bytes > maxBytes && !isStepResult) {
     throw invalidValue(
       name,
-      `has ${bytes} bytes, but the limit is ${STEP_LIMITS.valueBytes}: store it elsewhere and pass a reference`,
+      `has ${bytes} bytes, but the limit is ${maxBytes}: store it elsewhere and pass a reference`,
     );
   }
+  checkValue(name, value, maxValueBytesAt(version));
+}
+
+function checkName(name: string): void {
+  requireThat(isStepName(name), "name", NAME_RULE);
+}
+
+function checkValue(name: string, value: string, maxBytes: number): void {
+  if (value === "") return;
+  const bytes = Buffer.byteLength(value);
+  if (bytes > maxBytes) throw invalidValue(name, tooLargeRule(bytes, maxBytes));
   const fault = jsonFaultOf(value);
   if (fault === undefined) return;
   const path = fault.path.length > 0 ? `at ${fault.path.join(".")} ` : "";

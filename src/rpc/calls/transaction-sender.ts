@@ -6,6 +6,7 @@ import pRetry from "p-retry";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import type {
   Change,
+  SubmitChange,
   Transaction,
   TransactionResult,
   TransactRequest,
@@ -18,6 +19,8 @@ const MAX_CALLS_IN_FLIGHT = 8;
 const MAX_CALL_TRANSACTIONS = 100;
 /** A call's first transaction may exceed it. */
 const MAX_CALL_WEIGHT = 512 * 1_024;
+/** No call starts while this much is in flight. The leader would have to buffer it, or reject it after the upload. */
+const MAX_WEIGHT_IN_FLIGHT = MAX_CALLS_IN_FLIGHT * MAX_CALL_WEIGHT;
 /** What a change costs apart from its text, in bytes. */
 const CHANGE_WEIGHT = 100;
 const BACKOFF = { retries: Infinity, minTimeout: 20, maxTimeout: 500, randomize: true };
@@ -29,6 +32,7 @@ type Call = (request: TransactRequest) => Promise<TransactResponse>;
 
 interface Waiting {
   readonly transaction: Transaction;
+  readonly weight: number;
   readonly sinceMs: number;
   readonly timeoutMs: number;
   readonly resolve: (result: TransactionResult) => void;
@@ -41,7 +45,7 @@ export function weightOf(changes: readonly Change[]): number {
   for (const { kind } of changes) {
     weight += CHANGE_WEIGHT;
     if (kind?.$case === "branch") weight += weightOf(kind.value.changes);
-    else if (kind?.$case === "submit") weight += kind.value.task?.value.data.length ?? 0;
+    else if (kind?.$case === "submit") weight += weightOfSubmission(kind.value);
     else if (kind?.$case === "edit") weight += kind.value.data?.length ?? 0;
     else if (kind?.$case === "publish") weight += kind.value.text.length;
     else if (kind?.$case === "set" && kind.value.value?.$case === "text")
@@ -50,12 +54,24 @@ export function weightOf(changes: readonly Change[]): number {
   return weight;
 }
 
+function weightOfSubmission({ task, placement }: SubmitChange): number {
+  const finished = placement?.kind?.$case === "finished" ? placement.kind.value : undefined;
+  return (task?.value.data.length ?? 0) + (finished?.outcome?.value.length ?? 0);
+}
+
+/** Includes the result of the attempt that the transaction ends. */
+export function totalWeightOf({ changes, attempt }: Transaction): number {
+  const outcome = attempt?.outcome;
+  return weightOf(changes) + (outcome?.$case === "completed" ? outcome.value.length : 0);
+}
+
 export class TransactionSender {
   readonly #call: Call;
   readonly #session = randomUUID();
   #waiting: Waiting[] = [];
   /** The sequences of the calls in flight, in ascending order. */
   readonly #inFlight = new Set<number>();
+  #weightInFlight = 0;
   #lastSequence = 0;
   #lastSuccessMs = 0;
   #isFlushScheduled = false;
@@ -76,7 +92,8 @@ export class TransactionSender {
   ): Promise<TransactionResult> {
     this.#scheduleFlush();
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ transaction, sinceMs, timeoutMs, resolve, reject });
+      const weight = CHANGE_WEIGHT + totalWeightOf(transaction);
+      this.#waiting.push({ transaction, weight, sinceMs, timeoutMs, resolve, reject });
     });
   }
 
@@ -91,6 +108,7 @@ export class TransactionSender {
       this.#isFlushScheduled = false;
       while (
         this.#waiting.length > 0 &&
+        this.#weightInFlight < MAX_WEIGHT_IN_FLIGHT &&
         this.#lastSequence - this.#settledThrough < MAX_CALLS_IN_FLIGHT
       )
         void this.#sendCall(this.#takeCall());
@@ -99,12 +117,8 @@ export class TransactionSender {
 
   #takeCall(): Waiting[] {
     let weight = 0;
-    const end = this.#waiting.findIndex(({ transaction: { changes, attempt } }, position) => {
-      const outcome = attempt?.outcome;
-      weight +=
-        CHANGE_WEIGHT +
-        weightOf(changes) +
-        (outcome?.$case === "completed" ? outcome.value.length : 0);
+    const end = this.#waiting.findIndex((item, position) => {
+      weight += item.weight;
       return position >= MAX_CALL_TRANSACTIONS || (position > 0 && weight > MAX_CALL_WEIGHT);
     });
     return this.#waiting.splice(0, end < 0 ? Infinity : end);
@@ -114,7 +128,9 @@ export class TransactionSender {
     const sequence = (this.#lastSequence += 1);
     const transactions = items.map(({ transaction }) => transaction);
     let unknownOutcome: unknown;
+    const weight = items.reduce((sum, item) => sum + item.weight, 0);
     this.#inFlight.add(sequence);
+    this.#weightInFlight += weight;
     try {
       const { results } = await pRetry(
         () =>
@@ -140,6 +156,7 @@ export class TransactionSender {
       for (const { reject } of items) reject(unknownOutcome ?? error);
     } finally {
       this.#inFlight.delete(sequence);
+      this.#weightInFlight -= weight;
       if (this.#waiting.length > 0) this.#scheduleFlush();
     }
   }

@@ -10,12 +10,9 @@ export const MAX_MESSAGE_BYTES = 64 * 1_048_576;
 export const FLOW_WINDOW_BYTES = 512 * 1_024;
 /** Timeouts allow for large messages at this rate, 256 kbit/s. */
 export const SLOWEST_BYTES_PER_MS = 32;
-/** Largest message on a worker's stream. It holds reports with results of up to 1 MiB each. */
+/** Largest message on a worker's stream. It holds a result of the largest size. */
 export const MAX_ATTACH_MESSAGE_BYTES = 32 * 1_048_576;
-/**
- * Largest message on an external worker's stream, in either direction. This is gRPC's default in every
- * language, and it fits a result of 1 MiB.
- */
+/** Largest message on a presence stream. This is gRPC's default in every language. */
 export const MAX_WORK_MESSAGE_BYTES = 4 * 1_048_576;
 /** Largest server reflection request, which holds only file and type names. */
 export const MAX_REFLECTION_REQUEST_BYTES = 64 * 1_024;

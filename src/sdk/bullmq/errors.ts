@@ -1,5 +1,6 @@
 // The errors that BullMQ's own backends throw. Applications match on their codes and messages, so these must be
 // identical.
+import { tooLargeRule } from "../../contract/input/value-limits.js";
 
 function errorWithCode(code: number, message: string): Error {
   return Object.assign(new Error(message), { code });
@@ -64,4 +65,10 @@ export const connectionClosed = (): Error => new Error("Connection is closed.");
 
 export function unsupported(feature: string, remedy: string): Error {
   return new Error(`the taskmesh backend does not support ${feature}: ${remedy}`);
+}
+
+/** BullMQ does not retry an error of this name. Another run would only repeat the job's effects. */
+export function resultTooLarge(jobId: string, bytes: number, maxBytes: number): Error {
+  const error = new Error(`the result of job ${jobId} ${tooLargeRule(bytes, maxBytes)}`);
+  return Object.assign(error, { name: "UnrecoverableError" });
 }

@@ -3,10 +3,11 @@
 import type { JobProgress, RetryOptions } from "bullmq";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { Change, Condition, TaskRef } from "../../gen/mesh/v1/transaction.js";
-import { atEnd, atTime, edit, exists, pushedBack, when } from "./changes.js";
+import { atEnd, atTime, edit, exists, pushedBack, variableRef, when, write } from "./changes.js";
 import { missingJob, missingParent, notInState } from "./errors.js";
 import {
   attemptsOf,
+  CHANGES_PREFIX,
   checkedDelay,
   encodeEnvelope,
   type Job,
@@ -68,7 +69,9 @@ async function writeToJob(
 
 export function updateData(queue: MeshQueue, jobId: string, data: unknown): Promise<void> {
   const json = jsonOf(data) ?? "{}";
-  const override = (ref: TaskRef): Change[] => writeChanges(ref, { data: JSON.parse(json) });
+  const override = (ref: TaskRef): Change[] => [
+    write(variableRef(ref, `${CHANGES_PREFIX}data`), { $case: "text", value: json }),
+  ];
   if (queue.held.has(jobId)) return writeToJob(queue, jobId, "updateData", override);
   return changeJob(queue, jobId, "updateData", ({ state, envelope }, ref) =>
     state === TaskState.RUNNING

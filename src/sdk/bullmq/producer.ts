@@ -42,6 +42,7 @@ import type { MeshQueue } from "./mesh-queue.js";
 import { COUNTER_KEY } from "./names.js";
 import { checkOptions, isEnabled, numberOf } from "./options.js";
 import { hasCode } from "./session.js";
+import { SMALL_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
 /** What the mesh reports about the job at one position, if it does not add it. */
 const OUTCOME = { deduplicated: 0, missingParent: 1, otherParent: 2, count: 3 } as const;
@@ -49,8 +50,8 @@ const OUTCOME = { deduplicated: 0, missingParent: 1, otherParent: 2, count: 3 } 
 const UNATTACHED_KEY = "unattached";
 /** A worker of release 0.2 cannot finish a child whose parent has no task ID. It ignores one that does not exist. */
 export const NO_TASK_ID = "0".repeat(26);
-/** Text can take more bytes than characters. */
-const MAX_TRANSACTION_WEIGHT = TRANSACTION_LIMITS.bytes / 2;
+/** Text can take three bytes per character. A larger job gets a transaction of its own. */
+const MAX_TRANSACTION_WEIGHT = 8 * 1_048_576;
 /** Flows span queues, so they all keep one order. No queue has this name. */
 const FLOW_ORDER_KEY = "";
 
@@ -205,8 +206,11 @@ export async function addJobs(
   for (const job of jobs) {
     let part = parts.at(-1) as (typeof parts)[number];
     const submissions = countSubmissions(job.job.opts.deduplication);
+    const isLarge = job.job.data.length > SMALL_VALUE_BYTES;
+    const weight =
+      part.weight + (isLarge && part.jobs.length > 0 ? submissions * job.job.data.length : 0);
     if (
-      part.weight > MAX_TRANSACTION_WEIGHT ||
+      weight > MAX_TRANSACTION_WEIGHT ||
       part.submissions + submissions > TRANSACTION_LIMITS.submissions
     )
       parts.push((part = { jobs: [], changes: [], weight: 0, submissions: 0 }));

@@ -1,7 +1,7 @@
 // Keeps a queue's bulk additions from delaying the other queues of the process. A sender keeps all its transactions in
 // order, and all queues normally share one. A queue that has much to send uses its own until it has caught up.
 import type { Transaction, TransactionResult } from "../../gen/mesh/v1/transaction.js";
-import { type TransactionSender, weightOf } from "../../rpc/calls/transaction-sender.js";
+import { totalWeightOf, type TransactionSender } from "../../rpc/calls/transaction-sender.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
 
@@ -46,7 +46,7 @@ export class SenderPool {
       held: new Set(),
       sharedCount: 0,
     };
-    const weight = weightOf(transaction.changes);
+    const weight = totalWeightOf(transaction);
     this.#sequences.set(orderKey, sequence);
     sequence.count += 1;
     sequence.weight += weight;

@@ -11,7 +11,6 @@ import type {
   TaskRef,
   TrimChange,
 } from "../../gen/mesh/v1/transaction.js";
-import { DEFAULT_MAX_RESULT_BYTES } from "../../worker/attempts/outcome.js";
 import {
   atEnd,
   atTime,
@@ -38,6 +37,7 @@ import {
   missingLock,
   notInState,
   pendingChildren,
+  resultTooLarge,
 } from "./errors.js";
 import type { HeldJob } from "./held-job.js";
 import {
@@ -54,7 +54,9 @@ import { isWindowFull } from "./limiter.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { countJob } from "./metrics.js";
 import { isEnabled, numberOf } from "./options.js";
+import { hasCode } from "./session.js";
 import { postpone } from "./writer-scopes.js";
+import { MAX_VALUE_BYTES, SMALL_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
 /** With this token, BullMQ skips the check of the lock. */
 const ANY_TOKEN = "0";
@@ -115,10 +117,8 @@ export class Transitions {
   async complete(value: unknown, keep: KeepOption, fetchNext: boolean): Promise<void> {
     const { job, mayHaveChildren } = this.held;
     const stored = encodeResult(jsonOf(value) ?? "null");
-    if (Buffer.byteLength(stored) > DEFAULT_MAX_RESULT_BYTES)
-      throw new Error(
-        `the result of job ${job.id} exceeds ${DEFAULT_MAX_RESULT_BYTES} bytes: store it elsewhere and return a reference`,
-      );
+    const bytes = Buffer.byteLength(stored);
+    if (bytes > MAX_VALUE_BYTES) throw resultTooLarge(job.id, bytes, MAX_VALUE_BYTES);
     if (mayHaveChildren) {
       const [unprocessed, failed] = await this.#countChildren();
       if (unprocessed > 0) throw pendingChildren(job.id, this.#command);
@@ -128,11 +128,15 @@ export class Transitions {
       { event: "completed", jobId: job.id, returnvalue: FROM_MESH.result, prev: "active" },
     ];
     const changes = this.#finish(TaskState.COMPLETED, events, keep, fetchNext);
-    await this.#end(
-      { $case: "completed", value: stored },
-      changes,
-      this.#isOrdered(TaskState.COMPLETED, changes),
-    );
+    const ordered = this.#isOrdered(TaskState.COMPLETED, changes);
+    try {
+      await this.#end({ $case: "completed", value: stored }, changes, ordered);
+    } catch (error) {
+      // The mesh has not reached version 8.
+      const isTooLarge =
+        bytes > SMALL_VALUE_BYTES && hasCode(error, "invalid_field", "too_many_items");
+      throw isTooLarge ? resultTooLarge(job.id, bytes, SMALL_VALUE_BYTES) : error;
+    }
   }
 
   async fail(fields: FailureFields, keep: KeepOption, fetchNext: boolean): Promise<void> {

@@ -15,7 +15,7 @@ import {
   type TaskResult,
 } from "../../worker/attempts/handler.js";
 import type { LogLevel } from "../../worker/attempts/log-line.js";
-import { DEFAULT_MAX_RESULT_BYTES, resultOf } from "../../worker/attempts/outcome.js";
+import { resultOf } from "../../worker/attempts/outcome.js";
 import type { StepLog } from "../../worker/attempts/steps/step-log.js";
 import type { ChildrenWait, Positioned } from "../../worker/attempts/steps/children-wait.js";
 import type { Steps } from "../../worker/attempts/steps/steps.js";
@@ -24,6 +24,7 @@ import { progressOf } from "../../worker/attempts/progress.js";
 import type { Handler } from "./handlers.js";
 import { MemorySteps } from "./memory-steps.js";
 import { SimulatedRuns } from "./simulated-runs.js";
+import { MAX_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
 export interface FakeContextOptions {
   /** Attempt number. Default: 1. */
@@ -311,7 +312,7 @@ export async function runHandler<Data, Returned>(
   const task = { ...FAKE_TASK, attempt: context.attempt, createdAt: new Date() };
   const run = (): unknown => handler({ ...task, data: jsonRoundTrip(data) as Data }, context);
   const returned = await (runners.get(context)?.(run) ?? run());
-  const result = resultOf(returned, DEFAULT_MAX_RESULT_BYTES);
+  const result = resultOf(returned, MAX_VALUE_BYTES);
   if (result.kind === "result") return JSON.parse(result.json) as Returned;
   throw new TypeError(result.failure.error?.message);
 }

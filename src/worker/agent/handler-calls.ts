@@ -40,11 +40,12 @@ import {
 } from "../attempts/mesh-requests.js";
 import type { StoredStep } from "../attempts/steps/step-log.js";
 import type { SuspendedRun, WakeListener } from "../attempts/executor/handler-place.js";
+import { MAX_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
 /** How long new retries may start. */
 const RETRY_FOR_MS = 30_000;
 /** Maximum total JSON size of the results that a handler receives in one call. */
-const MAX_RESULTS_BYTES = 4 * 1_048_576;
+const MAX_RESULTS_BYTES = 4 * MAX_VALUE_BYTES;
 /** Minimum delay between retries. */
 const RETRY_MS = 200;
 /** Older nodes cannot list results, and allow this many dependencies. */

@@ -86,7 +86,7 @@ export interface HandlerContext {
    */
   readonly patched: (name: string) => boolean;
   /**
-   * Returns the results of the tasks in `after`, in order, up to 4 MiB of JSON in total.
+   * Returns the results of the tasks in `after`, in order, up to 64 MiB of JSON in total.
    *
    * @throws MeshRequestError if the results remain unavailable
    */
@@ -214,7 +214,7 @@ export interface AwaitedResult {
   readonly status: "completed" | "dead" | "cancelled" | "gone" | UnfinishedStatus;
   /** Null if there is no result or it was omitted. */
   readonly result: unknown;
-  /** True if the result was omitted to stay within the 4 MiB total. Fetch it with a client. */
+  /** True if the result was omitted to stay within the 64 MiB total. Fetch it with a client. */
   readonly isLeftOut: boolean;
 }
 

@@ -11,9 +11,8 @@ import {
   type TaskError,
 } from "../../gen/mesh/v1/task.js";
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
+import { SMALL_VALUE_BYTES, tooLargeRule } from "../../contract/input/value-limits.js";
 
-/** Maximum size of a result, in bytes of JSON. */
-export const DEFAULT_MAX_RESULT_BYTES = 1_048_576;
 /** Maximum lengths of an error's strings, in characters. */
 export const MAX_ERROR_NAME_LENGTH = 128;
 export const MAX_ERROR_MESSAGE_LENGTH = 4_096;
@@ -56,11 +55,10 @@ export function resultOf(value: unknown, maxResultBytes: number): ReturnedResult
   }
   let json: string | undefined;
   try {
-    if (isLongerThan(value, Math.max(maxResultBytes, DEFAULT_MAX_RESULT_BYTES))) {
+    if (isLongerThan(value, Math.max(maxResultBytes, SMALL_VALUE_BYTES)))
       return unusableResultFailure(
-        `the handler's result has too many bytes of JSON; the maximum is ${maxResultBytes}`,
+        `the handler's result ${tooLargeRule("too many", maxResultBytes)}`,
       );
-    }
     json = stringifyField("result", value === undefined ? null : value);
   } catch (error) {
     return unusableResultFailure(`the handler's result is not JSON: ${describeThrown(error)}`);
@@ -73,11 +71,8 @@ export function resultOf(value: unknown, maxResultBytes: number): ReturnedResult
 /** Validates a result that is already JSON text. */
 export function resultOfJson(json: string, maxResultBytes: number): ReturnedResult {
   const sizeBytes = Buffer.byteLength(json);
-  if (sizeBytes > maxResultBytes) {
-    return unusableResultFailure(
-      `the handler's result has ${sizeBytes} bytes of JSON; the maximum is ${maxResultBytes}`,
-    );
-  }
+  if (sizeBytes > maxResultBytes)
+    return unusableResultFailure(`the handler's result ${tooLargeRule(sizeBytes, maxResultBytes)}`);
   const fault = jsonFaultOf(json);
   if (fault !== undefined) {
     const value = ["result", ...fault.path].join(".");
@@ -147,7 +142,7 @@ export function jsonText(name: string, value: unknown, maxBytes: number): string
 
 /** JSON text for display. Also undefined if the value is too large to serialize. */
 export function jsonIfSmall(value: unknown): string | undefined {
-  return isLongerThan(value, DEFAULT_MAX_RESULT_BYTES) ? undefined : jsonOf(value);
+  return isLongerThan(value, SMALL_VALUE_BYTES) ? undefined : jsonOf(value);
 }
 
 function unusableResultFailure(message: string): ReturnedResult {

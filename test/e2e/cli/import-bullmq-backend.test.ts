@@ -185,7 +185,7 @@ test("jobs that the backend cannot import are reported and stay in Redis", SLOW,
   // The mesh has no job 2, but a job with its own ID has used the number.
   await redisQueue.add("old", {});
   await redisQueue.add("old", {}, { jobId: "taken" });
-  await redisQueue.add("old", "x".repeat(1_100_000), { jobId: "large" });
+  await redisQueue.add("old", "x".repeat(17_000_000), { jobId: "large" });
   await (await redisQueue.add("old", {}, { jobId: "logged", lifo: true })).log("line");
   await redisQueue.upsertJobScheduler("taken", DAILY);
   await closeAfterTest(new bullmq5.Queue(name, redisOptions())).add("old", {}, { repeat: DAILY });

@@ -293,7 +293,7 @@ test(
     const children = ["running", "sibling"].map((name) => ({ name, queueName: "mail" }));
     await flows.add({ name: "parent", queueName: "mail", children });
     const running = await worker.getNextJob("token");
-    await queue.add("large", "x".repeat(1_100_000), { jobId: "large" });
+    await queue.add("large", "x".repeat(17_000_000), { jobId: "large" });
     await queue.add("duplicate", {}, { jobId: "both" });
     await queue.add("plain", {});
     await oldQueue("other").add("collides", {});
@@ -586,8 +586,8 @@ test(
     await first.exit;
     await start(moved, "new");
     await moved.upsertJobScheduler("revived", DAILY, { data: "new" });
-    const oversized = moved.upsertJobScheduler("kept", DAILY, { data: "x".repeat(1_100_000) });
-    await expect(oversized).rejects.toThrow("1048576 bytes");
+    const oversized = moved.upsertJobScheduler("kept", DAILY, { data: "x".repeat(17_000_000) });
+    await expect(oversized).rejects.toThrow("16842752 bytes");
     expect(await moved.removeJobScheduler("removed by new")).toBe(true);
     for (const id of ["removed by old", "revived"]) await cron.removeJobScheduler(id);
     await moved.add("plain", {}, { jobId: "plain" });

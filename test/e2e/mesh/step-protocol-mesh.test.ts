@@ -247,7 +247,7 @@ test("sleeps, timeouts and snoozes resume a task, and are traced without errors"
 test("invalid writes are rejected one by one, and the valid ones are kept", async () => {
   const run = await startTask();
   const url = `/tasks/${run.taskId}`;
-  const largest = JSON.stringify("x".repeat(1_048_574));
+  const largest = JSON.stringify("x".repeat(16 * 1_048_576 - 2));
   const longName = "ü/".repeat(128);
   expect(await recordSteps(run, [{}], otherToken)).toEqual(["0 already_ended fence"]);
   expect(

@@ -306,6 +306,8 @@ class TaskInfo:
     waiting_for: WaitReason | None = None
     #: Set from the start of a rollback until a retry runs the task forward again.
     rollback: RollbackInfo | None = None
+    #: Whether a list has replaced large `data` or a large `result` with "(omitted)".
+    values_omitted: bool = False
 
     @classmethod
     def of(cls, task: task_pb2.Task) -> TaskInfo:
@@ -325,6 +327,7 @@ class TaskInfo:
             created_at=time_of(task.created_at_ms),
             finished_at=time_of(task.finished_at_ms) if task.HasField("finished_at_ms") else None,
             payload_hidden=task.payload_hidden,
+            values_omitted=task.values_omitted,
             priority=task.priority,
             max_attempts=task.max_attempts,
             run_at=time_of(task.run_at_ms),

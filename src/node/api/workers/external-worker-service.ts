@@ -30,7 +30,7 @@ import {
   type WorkResponse,
 } from "../../../gen/mesh/v1/external_worker_service.js";
 import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
-import { MAX_WORK_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
+import { MAX_ATTACH_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import type { QueueScope } from "../../../security/access/grants.js";
 import { callerScopeOf, onCallerScopeChange } from "../server/caller-scope.js";
@@ -79,7 +79,7 @@ export function createExternalWorkerService(options: ExternalWorkerServiceOption
     work: (call) => serveStream(call, options),
   };
   const work = withChannels(ExternalWorkerServiceService.work);
-  const definition = limitRequestSize({ work }, MAX_WORK_MESSAGE_BYTES);
+  const definition = limitRequestSize({ work }, MAX_ATTACH_MESSAGE_BYTES);
   return { definition, implementation };
 }
 

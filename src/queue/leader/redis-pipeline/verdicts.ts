@@ -2,6 +2,9 @@
 // unique key is free or a condition holds, so they are known only after Redis has applied the entry.
 import type { ApplyOutcome } from "../../redis/apply/apply-outcome.js";
 
+/** A command waits for another timeout for each of these. */
+const BYTES_PER_TIMEOUT = 2 * 1_048_576;
+
 export interface Verdict {
   /** The index by which the command was committed. */
   readonly index: number;
@@ -38,19 +41,30 @@ export class Verdicts {
    * @param committed resolves with the command's index. If it rejects, so does this call.
    * @param isNeeded called after the commit. If it returns false, the call resolves without waiting for Redis,
    *   which would otherwise apply deferred entries immediately.
+   * @param bytes the size of the command. A large one may take longer, and its resend would add to the delay.
    */
-  async of(committed: Promise<number>, isNeeded = (): boolean => true): Promise<Verdict> {
+  async of(
+    committed: Promise<number>,
+    isNeeded = (): boolean => true,
+    bytes = 0,
+  ): Promise<Verdict> {
     const collected: ApplyOutcome[] = [];
     this.#collected.add(collected);
     try {
       const index = await committed;
-      const isApplied = isNeeded() && (await this.#reached(index));
+      const isApplied = isNeeded() && (await this.#waitFor(index, bytes));
       const outcomes = collected.filter((outcome) => outcome.index <= index);
       const last = outcomes.at(-1);
       return { index, isApplied, outcome: last?.index === index ? last : undefined, outcomes };
     } finally {
       this.#collected.delete(collected);
     }
+  }
+
+  async #waitFor(index: number, bytes: number): Promise<boolean> {
+    for (let left = bytes; left >= 0; left -= BYTES_PER_TIMEOUT)
+      if (await this.#reached(index)) return true;
+    return false;
   }
 
   /** Records a new outcome. Outcomes must arrive in log order. */

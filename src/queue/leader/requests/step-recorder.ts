@@ -2,7 +2,12 @@
 // Redis has applied its entry and returned a verdict. If the leader has seen every step of a task, it can check
 // the limits itself and acknowledges at the commit.
 import { attemptFinishedError, QueueError, taskNotFound } from "../../../contract/errors.js";
-import { notUpgraded, VERSION_6, VERSION_7 } from "../../../contract/input/mesh-versions.js";
+import {
+  notUpgraded,
+  VERSION_6,
+  VERSION_7,
+  VERSION_8,
+} from "../../../contract/input/mesh-versions.js";
 import {
   ITEM_CREDIT_BYTES,
   RESERVED_STEP_PREFIX,
@@ -20,8 +25,8 @@ import type { RecordStepsRequest } from "../../../gen/mesh/v1/task_service.js";
 import type { StepVerdict } from "../../redis/apply/apply-outcome.js";
 import { MARKER } from "../../state/step-markers.js";
 import {
+  checkEvent,
   checkEventId,
-  checkNameAndValue,
   checkStep,
   isQueueable,
   isWakeEvent,
@@ -41,7 +46,9 @@ const ENCRYPTION_HEADER_BYTES = 512;
 const RETRY = { retryAfterMs: 200 };
 const TASK_ID_LENGTH = 26;
 
-const BUDGETS = {
+type Budget = Record<"steps" | "stepBytes" | "events" | "eventBytes", number>;
+
+const BUDGETS: Record<"user" | "reserved", Budget> = {
   user: {
     steps: STEP_LIMITS.steps,
     stepBytes: STEP_LIMITS.stepBytes,
@@ -54,6 +61,10 @@ const BUDGETS = {
     events: STEP_LIMITS.reservedEvents,
     eventBytes: STEP_LIMITS.reservedEventBytes,
   },
+};
+const BUDGETS_BEFORE_VERSION_8 = {
+  user: { ...BUDGETS.user, stepBytes: 8 * 1_048_576 },
+  reserved: { ...BUDGETS.reserved, eventBytes: 8 * 1_048_576 },
 };
 const EVENT_BUDGET_BEFORE_VERSION_6 = { events: 1_000, eventBytes: 4 * 1_048_576 };
 
@@ -136,7 +147,7 @@ export class StepRecorder {
     eventId,
     writer,
   }: SendEventRequest): Promise<SendEventResponse> {
-    checkNameAndValue(name, value);
+    checkEvent(name, value, this.#parts.version());
     const hasVersion6 = this.#parts.version() >= VERSION_6;
     if (eventId !== undefined) {
       checkEventId(name, eventId);
@@ -158,7 +169,7 @@ export class StepRecorder {
     };
     const { events, eventBytes } =
       hasVersion6 || event.reserved === true
-        ? BUDGETS[budgetOf(event)]
+        ? this.#limitsOf(event)
         : EVENT_BUDGET_BEFORE_VERSION_6;
     const release = await this.#parts.flowControl.enqueue({}, [creditBytesOf([event])])[0];
     const verdictOf = await this.#commit([event]).finally(release);
@@ -224,7 +235,7 @@ export class StepRecorder {
     if (step.kind === StepKind.UNDOABLE && this.#parts.version() < VERSION_7)
       return notUpgraded("undo", VERSION_7);
     try {
-      checkStep(step);
+      checkStep(step, this.#parts.version());
       return undefined;
     } catch (error) {
       if (error instanceof QueueError) return error;
@@ -238,14 +249,16 @@ export class StepRecorder {
     const { proposer, verdicts, table, onStep } = this.#parts;
     const isWithinLimits = steps.map((step) => this.#countTowardLimits(step)).every(Boolean);
     const commit = { needsVerdict: true };
-    const { outcomes } = await verdicts.of(proposer.recordSteps(steps), () => {
+    const needsVerdict = (): boolean => {
       // An attempt that is still running was running when its step was applied.
       const isStored =
         isWithinLimits && steps.every(({ taskId, fence }) => table.get(taskId)?.fence === fence);
       // Only Redis can distinguish a new step from a repeated one, which must not reach `onStep`.
       commit.needsVerdict = !isStored || onStep !== undefined;
       return commit.needsVerdict;
-    });
+    };
+    const bytes = steps.reduce((sum, step) => sum + stepLength(step), 0);
+    const { outcomes } = await verdicts.of(proposer.recordSteps(steps), needsVerdict, bytes);
     if (!commit.needsVerdict) return () => "stored";
     return (step) => {
       const { index, position = 0 } = this.#locations.get(step) ?? {};
@@ -271,14 +284,20 @@ export class StepRecorder {
       Buffer.byteLength(name) +
       ENCRYPTION_GROWTH * Buffer.byteLength(value) +
       ENCRYPTION_HEADER_BYTES;
-    return usage.steps <= BUDGETS[budget].steps && usage.bytes <= BUDGETS[budget].stepBytes;
+    const { steps, stepBytes } = this.#limitsOf(step);
+    return usage.steps <= steps && usage.bytes <= stepBytes;
+  }
+
+  #limitsOf(step: StepWrite): Budget {
+    const budgets = this.#parts.version() >= VERSION_8 ? BUDGETS : BUDGETS_BEFORE_VERSION_8;
+    return budgets[budgetOf(step)];
   }
 
   #rejectionAfterCommit(step: StepWrite, verdict: StepVerdict): QueueError | undefined {
     if (verdict === "stored") this.#parts.onStep?.(step);
     if (verdict === "stored" || verdict === "repeated") return undefined;
     if (verdict !== "over-limit") return attemptFinishedError(step.taskId, step.fence);
-    const { steps, stepBytes } = BUDGETS[budgetOf(step)];
+    const { steps, stepBytes } = this.#limitsOf(step);
     const limit = `${steps} ${step.reserved === true ? "internal " : ""}steps and ${stepBytes} bytes of results`;
     return overLimitError(step.name, `${limit}: move work into child tasks, or return less`);
   }

@@ -119,7 +119,11 @@ export class Transactions {
     const slices = isProgress ? [] : [creditBytes];
     const release = await flowControl.enqueue({ sender: sessionId, mayOvertake: true }, slices)[0];
     const isNeeded = (): boolean => call.results === undefined;
-    const verdict = verdicts.of(proposer.transact(call).finally(release), isNeeded);
+    const verdict = verdicts.of(
+      proposer.transact(call).finally(release),
+      isNeeded,
+      footprint.bytes,
+    );
     if (session !== undefined) {
       session.queuedThrough = Math.max(session.queuedThrough, sequence);
       session.waiters.get(sequence + 1)?.();

@@ -45,6 +45,8 @@ import { VERSION_5, VERSION_7 } from "../../../contract/input/mesh-versions.js";
 
 /** Maximum uncommitted entries. Work that arrives in the meantime joins the next entry. */
 const MAX_ENTRIES_IN_FLIGHT = 4;
+/** Heartbeats queue behind these bytes, and Raft rejects a proposal if too many are uncommitted. */
+const MAX_BYTES_IN_FLIGHT = 4 * 1_048_576;
 /**
  * Submissions in flight per running task, while tasks are finishing. Reports queue behind submissions, which
  * delays the reuse of slots. A higher value starves completions under overload, and a lower one makes clients
@@ -120,6 +122,7 @@ export class EntryProposer {
   readonly #outgoing = new OutgoingCommands();
   readonly #rateLimitAlarm: QueueAlarm;
   #entriesInFlight = 0;
+  #bytesInFlight = 0;
   #submitsInFlight = 0;
   /** Entries proposed since an attempt last finished. */
   #entriesSinceFinish = THROTTLED_ENTRIES_AFTER_FINISH;
@@ -241,13 +244,14 @@ export class EntryProposer {
    */
   propose(): ProposedEntry | undefined {
     const { log, speculativeState, proposalTrigger, transactions, predictor } = this.#parts;
-    if (this.#closed || this.#entriesInFlight >= MAX_ENTRIES_IN_FLIGHT || !log.writable()) {
-      return undefined;
-    }
+    const isFull =
+      this.#entriesInFlight >= MAX_ENTRIES_IN_FLIGHT || this.#bytesInFlight >= MAX_BYTES_IN_FLIGHT;
+    if (this.#closed || isFull || !log.writable()) return undefined;
     if (this.#shouldDelayResults()) return undefined;
     this.#endResultWait("none");
     const index = log.nextIndex();
     const atMs = this.#parts.now();
+    const { hasLargeResult } = this.#outgoing;
     const taken = this.#outgoing.take(this.#submitLimit());
     const outgoing = {
       ...taken,
@@ -260,7 +264,8 @@ export class EntryProposer {
     predictor?.recordCommands(commands);
     const entry = new EntryTransactions(index, atMs, outgoing.submits.length);
     const addTransactions = (isAfterAssignments: boolean): void => {
-      if (transactions !== undefined && (transactions.needsEntry || commands.length > 0))
+      if (transactions === undefined || hasLargeResult) return;
+      if (transactions.needsEntry || commands.length > 0)
         commands.push(...transactions.take(entry, isAfterAssignments));
     };
     addTransactions(false);
@@ -390,12 +395,15 @@ export class EntryProposer {
       this.#abort(reason);
       return;
     }
+    const { length: bytes } = data;
     this.#entriesInFlight += 1;
+    this.#bytesInFlight += bytes;
     this.#submitsInFlight += submits.length;
     this.#entriesSinceFinish += 1;
     proposal.committed.then(
       () => {
         this.#entriesInFlight -= 1;
+        this.#bytesInFlight -= bytes;
         this.#submitsInFlight -= submits.length;
         for (const { resolve } of waiting) resolve(index);
         this.#parts.proposalTrigger.request();

@@ -13,6 +13,7 @@ import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import type { Fire } from "../../schedules/schedule-clock.js";
 import type { StepWrite } from "../../../gen/mesh/v1/steps.js";
 import { errorLength } from "../../../contract/error-text.js";
+import { SMALL_VALUE_BYTES } from "../../../contract/input/value-limits.js";
 
 /** Limits per entry. Several entries must fit in one append message. */
 const MAX_SUBMITS = 2_000;
@@ -42,6 +43,17 @@ export interface Outgoing {
   readonly others: readonly Command[];
   readonly waiting: readonly Resolvers[];
 }
+
+const NO_COMMANDS: Outgoing = {
+  submits: [],
+  steps: [],
+  finishes: [],
+  releases: [],
+  fires: [],
+  operations: [],
+  others: [],
+  waiting: [],
+};
 
 /** Keeps the tasks of a submission in one entry, even if they exceed its usual limits. */
 export interface WholeSubmit {
@@ -83,6 +95,12 @@ export class OutgoingCommands {
       this.#fires.length === 0 &&
       this.#others.length === 0
     );
+  }
+
+  /** Whether the next result needs an entry of its own. With a large call, it might not fit in one message. */
+  get hasLargeResult(): boolean {
+    const [first] = this.#finishes;
+    return first !== undefined && finishLength(first) > SMALL_VALUE_BYTES;
   }
 
   /** Whether results arrive faster than the log accepts them. */
@@ -142,6 +160,7 @@ export class OutgoingCommands {
    * @param maxSubmits maximum tasks submitted by clients
    */
   take(maxSubmits: number): Outgoing {
+    if (this.hasLargeResult) return { ...NO_COMMANDS, finishes: this.#finishes.splice(0, 1) };
     const maxCount = Math.min(maxSubmits, MAX_SUBMITS);
     const submitted = this.#submissions.take(maxCount, MAX_TEXT_LENGTH, taskLength);
     const steps = this.#steps.take(MAX_STEPS, MAX_TEXT_LENGTH, stepLength);

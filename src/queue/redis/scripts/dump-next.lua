@@ -50,6 +50,7 @@ end
 
 -- Reads the idempotency keys that are unchanged since the dump's index. The others are read later, from their
 -- before-images.
+-- A large value ends the piece, and the next one scans the same page again. An empty image marks the key as read.
 local function read_keys()
   local scanned = redis.call("ZSCAN", KEY.IDEMPOTENT_UNTIL, progress.cursor, "COUNT", scan_count)
   for i = 1, #scanned[2], 2 do
@@ -58,6 +59,11 @@ local function read_keys()
     if value then
       append(key)
       append(value)
+      if #value > max_bytes then
+        redis.call("HSET", KEY.DUMP_KEYS, key, "")
+        progress.keys = redis.call("HINCRBY", KEY.DUMP, "keys", 1)
+        return
+      end
     end
   end
   progress.cursor = scanned[1]

@@ -9,6 +9,7 @@ import { storedWaitReason } from "../records/task-view.js";
 import type { Order } from "./sequence-index.js";
 import { type TaskFilter, isSet } from "./task-filter.js";
 import { type SearchResult, type TaskSearch, sourcesOf } from "./task-search.js";
+import { SMALL_VALUE_BYTES } from "../../../contract/input/value-limits.js";
 
 const MAX_PAGE_TASKS = 1_000;
 /** Maximum size of the data and results in a page. A page may always hold one task, whatever its size. */
@@ -25,6 +26,8 @@ export interface ListQuery extends TaskFilter {
   readonly order?: Order | undefined;
   /** `nextCursor` of the previous page of the same query. */
   readonly cursor?: string | undefined;
+  /** Larger data may be omitted. Default: 1 MiB. */
+  readonly maxDataBytes?: number | undefined;
   /** Time limit for the scan. Default: 50. */
   readonly waitLimitMs?: number | undefined;
 }
@@ -79,14 +82,17 @@ function scanPage(
 }
 
 /** Returns one page of tasks with their data and results. */
-export async function listTasks(search: TaskSearch, query: ListQuery): Promise<TaskPage> {
+export async function listTasks(
+  search: TaskSearch,
+  { maxDataBytes = SMALL_VALUE_BYTES, ...query }: ListQuery,
+): Promise<TaskPage> {
   const states = new Map<string, RunState>();
   const add = (id: string, state: Buffer): number => states.set(id, decodeRunState(state)).size;
   const { next, searched } = await scanPage(search, query, add);
   const tasks: Task[] = [];
   let textLength = 0;
   for (const batch of chunksOf([...states], TASKS_PER_READ)) {
-    for (const task of await search.tasks(new Map(batch), "without-stacks")) {
+    for (const task of await search.summaries(new Map(batch), maxDataBytes)) {
       textLength +=
         approximateTaskBytes(task) + (task.result?.length ?? 0) + (task.job?.data.length ?? 0);
       const last = tasks.at(-1);

@@ -14,12 +14,13 @@ import type { HandlerPlace, SendWake, WakeListener } from "./handler-place.js";
 import type { RegisteredType, HandlerRegistry } from "./handler-registry.js";
 import type { AbortReason } from "../handler.js";
 import { Waiters } from "./waiters.js";
-import { type AttemptResult, DEFAULT_MAX_RESULT_BYTES } from "../outcome.js";
+import { type AttemptResult } from "../outcome.js";
 import { runHandler } from "../run-handler.js";
 import type { StopOrder } from "../stop-order.js";
 import { machineMs } from "../builtins.js";
 import { isLate, StartDeadlineTimer } from "../start-deadline.js";
 import { KEY_HOLD_MS, MAX_PREFETCH, UNSTARTED } from "../../../contract/worker-protocol.js";
+import { SMALL_VALUE_BYTES } from "../../../contract/input/value-limits.js";
 
 /** Maximum waiting assignments per slot. Further ones are handed back. */
 export const MAX_WAITING_PER_SLOT = 4;
@@ -303,7 +304,7 @@ export class Executor {
 
   #runAttempt(attempt: Attempt, stopOrder: StopOrder): Promise<AttemptResult> {
     const { assignment, taskType } = attempt;
-    const { maxResultBytes = DEFAULT_MAX_RESULT_BYTES } = this.#options;
+    const maxResultBytes = this.#options.maxResultBytes?.() ?? SMALL_VALUE_BYTES;
     const placed = { assignment, maxResultBytes, stopOrder, listener: attempt };
     if (taskType.place === "node")
       return runHandler({
@@ -390,8 +391,8 @@ export interface ExecutorOptions extends HandlerOutput {
   readonly mayStart?: () => boolean;
   /** Called for each attempt that failed or that its place handed back, before it is reported. */
   readonly failed?: (assignment: TaskAssignment, result: FailedResult) => void;
-  /** Default 1 MiB. */
-  readonly maxResultBytes?: number;
+  /** Called when an attempt starts. Default: what every mesh accepts. */
+  readonly maxResultBytes?: () => number;
   /** Wall clock, milliseconds since the epoch. */
   readonly nowMs?: () => number;
 }

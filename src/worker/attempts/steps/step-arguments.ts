@@ -14,7 +14,8 @@ import {
 import type { ChildOptions } from "../../../contract/task-types/index.js";
 import { warnAboutJsonLoss } from "../../../contract/task-types/warnings.js";
 import type { ChildRequest } from "../mesh-requests.js";
-import { DEFAULT_MAX_RESULT_BYTES, jsonText, resultOf } from "../outcome.js";
+import { jsonText, resultOf } from "../outcome.js";
+import { MAX_VALUE_BYTES, SMALL_VALUE_BYTES } from "../../../contract/input/value-limits.js";
 
 const SHORT_BACKOFF_MS = 1_000;
 const MAX_STEP_ATTEMPTS = 1_000;
@@ -145,7 +146,7 @@ export function checkKeys(subject: string, options: unknown, keys: readonly stri
 
 export function serializeResult(name: string, value: unknown): string {
   if (value === undefined) return "";
-  const result = resultOf(value, STEP_LIMITS.valueBytes);
+  const result = resultOf(value, MAX_VALUE_BYTES);
   if (result.kind === "result") return result.json;
   const reason = result.failure.error?.message.replace("the handler's", "its");
   throw new NonRetryableError(`step "${name}" cannot be stored: ${reason}`);
@@ -173,8 +174,8 @@ export function childRequestOf(
   data: unknown,
   options: object,
 ): ChildRequest {
-  const dataJson = jsonText("data", data, DEFAULT_MAX_RESULT_BYTES);
-  const optionsJson = jsonText("options", options, DEFAULT_MAX_RESULT_BYTES);
+  const dataJson = jsonText("data", data, SMALL_VALUE_BYTES);
+  const optionsJson = jsonText("options", options, SMALL_VALUE_BYTES);
   warnAboutJsonLoss(type, "data", data);
   return { kind: "submit", type, child, dataJson, optionsJson };
 }

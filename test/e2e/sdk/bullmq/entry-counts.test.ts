@@ -108,3 +108,34 @@ test("with 40 queues, a lone job with an ID takes three entries, no read and no 
   expect(perSecond).toBeGreaterThan(0);
   expect(perSecond).toBeLessThan(15);
 });
+
+test("only BullMQ serializes and parses a job's data, and only its worker decodes it", async () => {
+  const app = await openAtFollower("records");
+  const [queue, worker] = [app.queue(), app.worker(({ data }) => Promise.resolve(typeof data))];
+  const marker = randomUUID();
+  const records = Array.from({ length: 2_000 }, (_, id) => ({ id, marker }));
+  await Promise.all([completion(worker), queue.add("job", {})]);
+  // The nodes run in this thread too.
+  const spies = {
+    serialized: vi.spyOn(JSON, "stringify"),
+    parsed: vi.spyOn(JSON, "parse"),
+    decoded: vi.spyOn(Buffer.prototype as Buffer, "toString"),
+    decodedStrictly: vi.spyOn(TextDecoder.prototype, "decode"),
+  };
+  // json-text.ts has its own reference to JSON.parse, but lists the keys of every object that it has parsed.
+  const walked = vi.spyOn(Object, "keys");
+  onTestFinished(() => void vi.restoreAllMocks());
+  const isFirstRecord = (one: { id?: unknown; marker?: unknown }): boolean =>
+    one.marker === marker && one.id === 0;
+  const hasData = (text: unknown): boolean => typeof text === "string" && text.includes(marker);
+
+  await Promise.all([completion(worker), queue.add("job", records)]);
+
+  const texts = [...spies.decoded.mock.results, ...spies.decodedStrictly.mock.results];
+  expect({
+    serialized: spies.serialized.mock.results.filter(({ value }) => hasData(value)).length,
+    parsed: spies.parsed.mock.calls.filter(([text]) => hasData(text)).length,
+    validatedByParsing: walked.mock.calls.filter(([one]) => isFirstRecord(one)).length,
+    decoded: texts.filter(({ value }) => hasData(value)).length,
+  }).toEqual({ serialized: 1, parsed: 1, validatedByParsing: 0, decoded: 1 });
+});

@@ -192,24 +192,28 @@ test("a dead task keeps steps and events for a retry, and other finished tasks r
 });
 
 test.each([
-  ["steps", step, event, STEP_LIMITS.steps, 10],
-  ["events", event, step, STEP_LIMITS.events, 10],
-  ["step bytes", step, event, 8, STEP_LIMITS.stepBytes / 8],
-  ["event bytes", event, step, 8, STEP_LIMITS.eventBytes / 8],
-])("the limit on %s rejects only the excess", async (_, write, other, count, bytes) => {
-  log.version = 6;
-  await start("a");
-  const names = Array.from({ length: count }, (_item, i) => String(i));
-  await log.append(
-    record(...names.map((name) => write(name, { value: "1".repeat(bytes - name.length) }))),
-  );
-  expect(await recordAndGetVerdicts(write("x"), write("0"), other("y"))).toEqual([
-    "over-limit",
-    "repeated",
-    "stored",
-  ]);
-  expect((await stepsOf("a")).map(({ name }) => name)).toEqual([...names, "y"]);
-});
+  ["steps", 6, step, event, STEP_LIMITS.steps, 10],
+  ["events", 6, event, step, STEP_LIMITS.events, 10],
+  ["step bytes", 7, step, event, 8, 1_048_576],
+  ["step bytes", 8, step, event, 4, STEP_LIMITS.stepBytes / 4],
+  ["event bytes", 6, event, step, 8, STEP_LIMITS.eventBytes / 8],
+])(
+  "the limit on %s in version %i rejects only the excess",
+  async (_, version, write, other, count, bytes) => {
+    log.version = version;
+    await start("a");
+    const names = Array.from({ length: count }, (_item, i) => String(i));
+    await log.append(
+      record(...names.map((name) => write(name, { value: "1".repeat(bytes - name.length) }))),
+    );
+    expect(await recordAndGetVerdicts(write("x"), write("0"), other("y"))).toEqual([
+      "over-limit",
+      "repeated",
+      "stored",
+    ]);
+    expect((await stepsOf("a")).map(({ name }) => name)).toEqual([...names, "y"]);
+  },
+);
 
 test("a snapshot holds the steps as of its index, whatever happens while it is read", async () => {
   const ids = ["a", "grows", "dropped"];
@@ -279,6 +283,7 @@ test("a listing has the fence of the previous run only if that run was suspended
 test("reserved records have their own budgets, even after a restore", async () => {
   const reserved = { reserved: true };
   const valueOfSize = (name: string, bytes: number): string => "1".repeat(bytes - name.length);
+  log.version = 8;
   await start("a");
   expect(
     await recordAndGetVerdicts(

@@ -254,6 +254,22 @@ describe("a snapshot", () => {
     );
     expect(large.filter((count) => count > 0)).toEqual([1, 1, 1]);
   });
+
+  test("reads large variables one at a time, and keeps their values as of its index", async () => {
+    const keys = ["a", "b", "c"];
+    for (const key of keys) await write({ changes: [{ key, value: key.repeat(MIB) }] });
+    const dump = await RedisDump.begin({ redis: current.redis, keys: current.log.keys });
+    const lengths: number[] = [];
+    for await (const piece of dump?.pieces() ?? []) {
+      if (piece.kind !== "keys") continue;
+      if (lengths.length === 0) {
+        expect(await current.redis.hlen(current.log.keys.dumpKeys)).toBe(1);
+        await write({ changes: keys.map((key) => ({ key, value: "1" })) });
+      }
+      lengths.push(...piece.keys.map(({ value }) => value.length));
+    }
+    expect(lengths.filter((length) => length > MIB)).toHaveLength(keys.length);
+  });
 });
 
 test("a unique key matches the newest task of its scope among those of many queues", async () => {

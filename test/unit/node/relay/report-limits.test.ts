@@ -3,11 +3,12 @@ import { expect, test } from "vitest";
 import { LineLimiter, sanitizeReport } from "../../../../src/node/relay/report-limits.js";
 import { taskReport } from "../../../support/queue-fixtures.js";
 
+const MAX_BYTES = 1_048_576;
 const NOW_MS = Date.now();
 const line = { atMs: NOW_MS, attempt: 1, level: "info", message: "done", fields: "" };
 
 function outcomeOf(result: string) {
-  return sanitizeReport(taskReport("a", 7, { $case: "result", value: result })).outcome;
+  return sanitizeReport(taskReport("a", 7, { $case: "result", value: result }), MAX_BYTES).outcome;
 }
 
 test("a valid JSON result is passed on unchanged", () => {
@@ -29,7 +30,7 @@ test.each([
 test("a report without an outcome fails the attempt", () => {
   const report = { ...taskReport("a", 7), outcome: undefined };
 
-  expect(sanitizeReport(report).outcome).toMatchObject({ value: { retryable: true } });
+  expect(sanitizeReport(report, MAX_BYTES).outcome).toMatchObject({ value: { retryable: true } });
 });
 
 test("a failure's text and retry delay are clamped to their limits", () => {
@@ -37,7 +38,7 @@ test("a failure's text and retry delay are clamped to their limits", () => {
   const error = { name: text, message: text, stack: text };
   const value = { error, retryable: true, timedOut: false, retryAfterMs: 1e15 };
 
-  const { outcome } = sanitizeReport(taskReport("a", 7, { $case: "failure", value }));
+  const { outcome } = sanitizeReport(taskReport("a", 7, { $case: "failure", value }), MAX_BYTES);
 
   if (outcome?.$case !== "failure") throw new Error("expected a failure");
   expect(JSON.stringify(outcome.value).length).toBeLessThan(13_000);
@@ -54,7 +55,7 @@ test("the causes of a failure are limited in number, length and depth", () => {
     timedOut: false,
   };
 
-  const { outcome } = sanitizeReport(taskReport("a", 7, { $case: "failure", value }));
+  const { outcome } = sanitizeReport(taskReport("a", 7, { $case: "failure", value }), MAX_BYTES);
 
   if (outcome?.$case !== "failure") throw new Error("expected a failure");
   expect(JSON.stringify(outcome.value).length).toBeLessThan(14_000);

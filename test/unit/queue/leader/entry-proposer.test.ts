@@ -96,6 +96,20 @@ const completed = (taskId: string, fence: number) => ({
 });
 
 describe("the proposer", () => {
+  test("gives a large result an entry of its own, and proposes no other until it commits", async () => {
+    const { proposer, commit, log } = await createProposerWithRunningTask();
+    const value = JSON.stringify("x".repeat(5_000_000));
+
+    void proposer.submit([taskDefinition("b")]);
+    proposer.finish({ ...completed("a", 1), outcome: { $case: "completed", value } });
+    await turns();
+
+    expect(log.nextIndex()).toBe(3);
+    expect(await commit()).toEqual(["finish"]);
+    await turns();
+    expect(await commit()).toEqual(["submit", "assign"]);
+  });
+
   test("submits and assigns in one entry if a slot is free", async () => {
     const { proposer, attach, commit, table } = createProposer();
     attach("n1");

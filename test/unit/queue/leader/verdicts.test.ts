@@ -35,3 +35,12 @@ test("a lost proposal rejects without waiting for Redis", async () => {
   await expect(new Verdicts(reached).of(Promise.reject(new Error("lost")))).rejects.toThrow("lost");
   expect(reached).not.toHaveBeenCalled();
 });
+
+test.each([
+  [1_000_000, false],
+  [16_000_000, true],
+])("a command of %i bytes outlasts two timeouts: %s", async (bytes, isApplied) => {
+  let waits = 0;
+  const verdicts = new Verdicts(() => Promise.resolve((waits += 1) > 2));
+  expect(await verdicts.of(Promise.resolve(5), undefined, bytes)).toMatchObject({ isApplied });
+});

@@ -159,9 +159,9 @@ describe("a child", () => {
   });
 });
 
-test("results are in the order of the after option, are limited to 4 MiB and mark removed tasks as gone", async () => {
-  const result = JSON.stringify("x".repeat(1_500_000));
-  const stored = new Map(["a", "b", "c"].map((id) => [id, { ...NO_TASK, id, result }]));
+test("results are in the order of the after option, are limited to 64 MiB and mark removed tasks as gone", async () => {
+  const result = JSON.stringify("x".repeat(16_000_000));
+  const stored = new Map(["a", "b", "c", "d", "e"].map((id) => [id, { ...NO_TASK, id, result }]));
   const minIndexes: number[] = [];
   const calls = new HandlerCalls({
     ...NO_ACCESS,
@@ -172,7 +172,7 @@ test("results are in the order of the after option, are limited to 4 MiB and mar
       return Promise.resolve({ ...task, status: TaskStatus.COMPLETED });
     },
   });
-  const task = assignmentOf("p", { fence: 8, after: ["a", "gone", "b", "c"] });
+  const task = assignmentOf("p", { fence: 8, after: ["a", "gone", "b", "c", "d", "e"] });
 
   const response = await calls.handle(task, { kind: "results" }, liveSignal());
 
@@ -182,7 +182,9 @@ test("results are in the order of the after option, are limited to 4 MiB and mar
       { id: "a", status: "completed", resultJson: result, isLeftOut: false },
       { id: "gone", status: "gone", resultJson: "", isLeftOut: false },
       { id: "b", status: "completed", resultJson: result, isLeftOut: false },
-      { id: "c", status: "completed", resultJson: "", isLeftOut: true },
+      { id: "c", status: "completed", resultJson: result, isLeftOut: false },
+      { id: "d", status: "completed", resultJson: result, isLeftOut: false },
+      { id: "e", status: "completed", resultJson: "", isLeftOut: true },
     ],
   });
   expect(new Set(minIndexes)).toEqual(new Set([8]));

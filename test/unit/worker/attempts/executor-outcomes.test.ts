@@ -99,7 +99,7 @@ describe("Executor: outcomes", () => {
     ],
     ["over the size limit", () => "x".repeat(200), "202 bytes"],
   ])("fails without a retry if the result is %s", async (_name, handler, text) => {
-    const { executor, reports } = harnessWith({ h: handler }, { maxResultBytes: 100 });
+    const { executor, reports } = harnessWith({ h: handler }, { maxResultBytes: () => 100 });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => {
       expect(reports[0]?.outcome).toMatchObject({

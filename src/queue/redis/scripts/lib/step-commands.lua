@@ -20,6 +20,16 @@ local LIMITS = USAGE {
   RESERVED_EVENTS = LIMIT.RESERVED_EVENTS,
   RESERVED_EVENT_BYTES = LIMIT.RESERVED_EVENT_BYTES,
 }
+local LIMITS_BEFORE_VERSION_8 = USAGE {
+  STEPS = 10000,
+  STEP_BYTES = 8388608,
+  EVENTS = 10000,
+  EVENT_BYTES = 8388608,
+  RESERVED_STEPS = 40000,
+  RESERVED_STEP_BYTES = 16777216,
+  RESERVED_EVENTS = 40000,
+  RESERVED_EVENT_BYTES = 8388608,
+}
 local LIMITS_BEFORE_VERSION_6 = USAGE {
   STEPS = 10000,
   STEP_BYTES = 8388608,
@@ -32,7 +42,8 @@ local LIMITS_BEFORE_VERSION_6 = USAGE {
 }
 
 local function store_record(entry, id, record)
-  local limits = entry[ENTRY.VERSION] >= 6 and LIMITS or LIMITS_BEFORE_VERSION_6
+  local version = entry[ENTRY.VERSION]
+  local limits = version >= 8 and LIMITS or version >= 6 and LIMITS_BEFORE_VERSION_8 or LIMITS_BEFORE_VERSION_6
   local usage = steps.usage(id)
   local at = steps.charge(usage, record)
   if usage[at + TALLY.COUNT] > limits[at + TALLY.COUNT] or usage[at + TALLY.BYTES] > limits[at + TALLY.BYTES] then

@@ -160,7 +160,7 @@ test("the newest BullMQ's telemetry counts the same added jobs as on Redis", asy
     const beforeFailure = added;
     // The first nine fill a transaction. The mesh rejects the last job's size, and Redis the type of its key.
     const large = { name: "large", data: "x".repeat(1_000_000) };
-    const rejected = { name: "rejected", data: "x".repeat(1_100_000), opts: { delay: 60_000 } };
+    const rejected = { name: "rejected", data: "x".repeat(17_000_000), opts: { delay: 60_000 } };
     if (factory === undefined) await (await queue.client).set(queue.toKey("delayed"), "");
     const failing = queue.addBulk([...Array.from({ length: 9 }, () => large), rejected]);
     await expect(failing).rejects.toThrow(/WRONGTYPE|bytes/);
