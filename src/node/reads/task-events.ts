@@ -7,6 +7,7 @@ import { isRedisFailure } from "../../queue/redis/errors.js";
 import {
   EventsGone,
   type EventReader,
+  hasLargeResult,
   MAX_RECORDS_PER_READ,
   MIN_RECORDS_PER_READ,
 } from "../../queue/redis/event-reader.js";
@@ -36,7 +37,7 @@ const CHANGES_PER_TURN = 2_000;
 
 export interface TaskEventsOptions {
   readonly tail: Pick<EventTail, "open" | "recordsFrom" | "waitForRecord">;
-  readonly reader: Pick<EventReader, "read" | "oldestIndex">;
+  readonly reader: Pick<EventReader, "read" | "oldestIndex" | "largeResultOf">;
   /** Index of the last entry that this node has applied. */
   readonly appliedIndex: () => number;
   /** A linearizable read index. Throws NoLeader. */
@@ -144,7 +145,9 @@ export class TaskEvents {
         const isDue = performance.now() - reportedAtMs >= PROGRESS_INTERVAL_MS;
         await this.#turnBudget.take(1 + changes.length);
         if (changes.length === 0 && !isDue) continue;
-        if (request.batched) yield batchMessage(record, changes);
+        if (changes.some(hasLargeResult))
+          yield* this.#withResults(request, record, changes, stopSignal);
+        else if (request.batched) yield batchMessage(record, changes);
         else yield* changes;
         reported = next;
         reportedAtMs = performance.now();
@@ -162,6 +165,39 @@ export class TaskEvents {
       }
       await this.#options.tail.waitForRecord(retryMs, stopSignal);
     }
+  }
+
+  /** Sends one change per message. Only a watcher of notices gets large results, because the others can read the task. */
+  async *#withResults(
+    { batched, notices }: WatchTasksRequest,
+    record: EventRecord,
+    changes: readonly TaskChange[],
+    stopSignal: AbortSignal,
+  ): AsyncIterable<WatchTasksResponse> {
+    for (const [at, stored] of changes.entries()) {
+      let change = stored;
+      if (stored.details !== undefined && hasLargeResult(stored)) {
+        const result = notices === true ? await this.#largeResultOf(stored, stopSignal) : undefined;
+        change = { ...stored, details: { ...stored.details, result } };
+      }
+      if (isAborted(stopSignal)) return;
+      const { index, position } = changes[at + 1] ?? record.next;
+      yield batched ? message({ index, position }, [change]) : change;
+    }
+  }
+
+  /** Waits while Redis is unavailable. */
+  async #largeResultOf(change: TaskChange, stopSignal: AbortSignal): Promise<string | undefined> {
+    const { reader, tail } = this.#options;
+    while (!stopSignal.aborted) {
+      try {
+        return await reader.largeResultOf(change);
+      } catch (error) {
+        if (!isRedisFailure(error)) throw error;
+        await tail.waitForRecord(RETRY_MS, stopSignal);
+      }
+    }
+    return undefined;
   }
 
   /** The records from `from` on, and when to poll again unless the tail signals a change. */

@@ -69,6 +69,19 @@ export class EventReader extends Keyspace {
     return changes.findLast((change) => change.id === id)?.status;
   }
 
+  /**
+   * Reads the result that a change refers to. Once the events no longer retain it, it is that of the task, unless the
+   * task has been removed.
+   * @throws RedisUnavailable
+   */
+  async largeResultOf({ index, position, details }: TaskChange): Promise<string | undefined> {
+    const [id, taskId] = [`${index}-${position}`, details?.taskId ?? ""];
+    const [row] = await callRedis(() => this.redis.xrangeBuffer(this.keys.eventResults, id, id));
+    const stored =
+      row?.[1][1] ?? (await callRedis(() => this.redis.getBuffer(this.keys.result(taskId))));
+    return stored === null ? undefined : decryptResult(taskId, stored.toString(), this.keyring);
+  }
+
   /** Index of the last entry that changed a task, as far as Redis has applied the log. */
   async lastIndex(): Promise<number> {
     const value = await callRedis(() => this.redis.get(this.keys.applied));
@@ -117,6 +130,11 @@ function contiguousPrefix(records: readonly EventRecord[]): readonly EventRecord
   return end < 0 ? records : records.slice(0, end);
 }
 
+/** Whether the result is missing from the change, and must be read with `largeResultOf`. See events.lua. */
+export function hasLargeResult({ details }: TaskChange): boolean {
+  return details?.result === "";
+}
+
 /** Decodes a row of XRANGE or XREAD. */
 export function toRecord([id, fields]: [Buffer, Buffer[]], keyring: Keyring): EventRecord {
   const named = (name: string): Buffer | undefined =>
@@ -134,8 +152,7 @@ export function toRecord([id, fields]: [Buffer, Buffer[]], keyring: Keyring): Ev
 
 function decryptChange(change: TaskChange, keyring: Keyring): TaskChange {
   const { id, queue, ended, notice, details } = change;
-  if (details?.result !== undefined)
-    details.result = decryptResult(details.taskId, details.result, keyring);
+  if (details?.result) details.result = decryptResult(details.taskId, details.result, keyring);
   if (notice !== undefined) return { ...change, notice: decryptNotice(queue, notice, keyring) };
   if (ended === undefined) return change;
   return { ...change, ended: { ...ended, error: decryptMessage(id, ended.error, keyring) } };

@@ -104,6 +104,9 @@ export const KEY_KINDS = {
   events: kind("events", "stream", HISTORY, "task changes for resuming watchers, limited in length"),
   /** Their IDs, by cumulative size. */
   largeEvents: kind("large-events", "zset", HISTORY, "large records of the events, which are limited in total size"),
+  /** Each has the ID of its change. */
+  eventResults: kind("event-results", "stream", HISTORY, "large results that the events refer to, limited in total size"),
+  eventResultSizes: kind("event-result-sizes", "zset", HISTORY, "IDs of those results, by cumulative size"),
   history: kind("history", "hash", SEPARATE, "sizes and log position of the statistics history"),
   historyStep: kind("history:<step>:<time>", "hash", SEPARATE, "one step of statistics, by queue and type"),
   erased: kind("erased", "string", SEPARATE, "the time up to which deleted tasks are erased"),

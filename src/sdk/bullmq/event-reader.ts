@@ -111,6 +111,8 @@ export class EventReader {
     this.#lastEventId = id;
     if (change.atMs < this.#afterMs) return [];
     const events = notice === undefined ? eventsOfChange(change) : eventsOfNotice(notice);
+    if (notice !== undefined && details?.taskId && details.result === undefined)
+      this.#onError(new Error(`the result of job ${details.externalId} is no longer available`));
     const valueOf = (value: JobEvent[string]): string => {
       if (value === FROM_MESH.subjectId) return details?.externalId ?? "";
       if (value === FROM_MESH.number) return String(details?.number);

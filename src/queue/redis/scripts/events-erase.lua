@@ -7,6 +7,8 @@
 
 local NODE_RECORDS = 100 -- the default of stream-node-max-entries
 redis.call("XTRIM", KEY.EVENTS, "MINID", ARGV[1])
+-- Each of these fills a node of its own.
+redis.call("XTRIM", KEY.EVENT_RESULTS, "MINID", ARGV[1])
 local length = redis.call("XLEN", KEY.EVENTS)
 if length > 2 * NODE_RECORDS then
   -- Too many to copy, so the first node is dropped whole.

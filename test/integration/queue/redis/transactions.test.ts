@@ -3,6 +3,7 @@ import { describe, expect, it } from "vitest";
 import type { TaskRange } from "../../../../src/gen/mesh/v1/query.js";
 import { KeyScope, TaskState, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
 import { OnChildFailure, type Transaction } from "../../../../src/gen/mesh/v1/transaction.js";
+import { RedisApplier } from "../../../../src/queue/redis/apply/applier.js";
 import { EventReader, EventsGone } from "../../../../src/queue/redis/event-reader.js";
 import { VariableQuota } from "../../../../src/queue/leader/requests/variable-quota.js";
 import {
@@ -461,6 +462,30 @@ describe("limits", () => {
     await expect(eventReader().read({ index: 1, position: 0 })).rejects.toThrow(EventsGone);
     // Each entry has slightly more than 8 MiB, so seven fit.
     expect(await eventReader().oldestIndex()).toBe(4);
+  });
+
+  it("keep the newest large results outside the events, and then read the task's", async () => {
+    const resultOf = (n: number): string => JSON.stringify(String(n).repeat(2 * MEBIBYTE - 2));
+    const { redis, log } = mesh.store;
+    const applier = new RedisApplier({ redis, keys: log.keys, maxEventBytes: () => 17 * MEBIBYTE });
+    Object.assign(log, { applier });
+    const notices = [];
+    for (const n of range(10)) {
+      await mesh.run([change.list(n)]);
+      const changes = [change.publish("done", { subject: taskRef(idOf(n)), withResult: true })];
+      if (n > 0) changes.push(change.delete(idOf(n)));
+      await mesh.run(
+        changes,
+        ending(idOf(n), await mesh.start(n), outcomes.completed(resultOf(n))),
+      );
+      const [record] = await eventReader().read({ index: mesh.store.log.lastIndex, position: 0 });
+      notices.push(...record.changes.filter(({ notice }) => notice === "done"));
+    }
+
+    expect(notices.map(({ details }) => details?.result)).toEqual(range(10).map(() => ""));
+    const isRetained = async (n: number) =>
+      (await eventReader().largeResultOf(notices[n])) === resultOf(n);
+    expect(await Promise.all([0, 1, 2, 9].map(isRetained))).toEqual([true, false, true, true]);
   });
 
   it("limit what one call copies into its results and notices", async () => {

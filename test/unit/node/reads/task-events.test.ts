@@ -44,6 +44,7 @@ function nodeWith(records: number, inMemoryFrom: number) {
         return Promise.resolve(page);
       },
       oldestIndex: () => Promise.resolve(1),
+      largeResultOf: ({ id }) => Promise.resolve(`"result of ${id}"`),
     },
     appliedIndex: () => records,
     readIndex: () => Promise.resolve(records),
@@ -69,6 +70,32 @@ async function collectBatches(
 }
 
 describe("task watchers", () => {
+  test.each([
+    [true, '"result of t1.1"'],
+    [false, undefined],
+  ])(
+    "with notices %s get a large result as %s, and can resume after it",
+    async (notices, result) => {
+      const { events, records } = nodeWith(1, 1);
+      const details = { externalId: "", number: 0, previous: 0, runAtMs: 0, taskId: "t1.1" };
+      records[0].changes[1].details = { ...details, result: "" };
+      const batches: WatchTasksResponse[] = [];
+
+      for await (const batch of events.watch(
+        { ...WATCH_ALL, notices },
+        new AbortController().signal,
+      ))
+        if (batch.changes.length > 0 && batches.push(batch) === CHANGES_PER_RECORD) break;
+
+      expect(batches[1]).toMatchObject({
+        index: 1,
+        position: 2,
+        changes: [{ details: { result } }],
+      });
+      expect(batches.at(-1)).toMatchObject({ index: 2, position: 0 });
+    },
+  );
+
   test("share the messages of the records that are in memory", async () => {
     const { events, records } = nodeWith(5, 1);
     const [one, other] = await Promise.all([collectBatches(events, 5), collectBatches(events, 5)]);

@@ -5,6 +5,7 @@
 -- Field "d" is present if changes have details. It alternates between a position in the record and its DETAILS.
 -- Field "a" is present if the changes ended attempts (see add_ended_attempt). The record's ID is <log index>-<position
 -- of its first change in the entry>. The same log produces the same records.
+-- Every node with a watcher reads all records, so a large result is "" in its DETAILS, and is kept in EVENT_RESULTS.
 --- @uses attempt-history.lua: truncate_utf8
 --- @uses keys.lua: KEY
 --- @defines append_events, previous_event_index, record_change, record_notice
@@ -30,7 +31,9 @@ local record_change, record_notice, append_events
 do
   local records, record, remaining = {}, nil, 0
   local RECORD_OVERHEAD_BYTES = 128 -- its ID, and its member of LARGE_EVENTS
+  local MAX_RESULT_BYTES = 1572864 -- holds an encrypted result from before mesh version 8
   local ended_attempts, all_details = {}, {} -- by record number
+  local large_results = {} -- of the current entry
   local byte, sub = string.byte, string.sub
   local run, run_size, run_status, run_attempts, run_worker, run_lane, run_type
 
@@ -59,6 +62,11 @@ do
       state.ended = nil
     end
     if details then
+      if #(details[DETAILS.RESULT] or "") > MAX_RESULT_BYTES then
+        local position = #records * LIMIT.CHANGES_PER_RECORD - remaining
+        large_results[#large_results + 1] = { position = position, text = details[DETAILS.RESULT] }
+        details[DETAILS.RESULT] = ""
+      end
       local list = all_details[#records] or {}
       all_details[#records], list[#list + 1], list[#list + 2] = list, LIMIT.CHANGES_PER_RECORD - remaining, details
     end
@@ -90,17 +98,28 @@ do
   end
 
   -- Counts a large record, and trims the stream to the newest of them that fit.
-  local function limit_large_records(id, size, max_bytes)
-    local total = size + (tonumber(redis.call("ZRANGE", KEY.LARGE_EVENTS, -1, -1, "WITHSCORES")[2]) or 0)
-    redis.call("ZADD", KEY.LARGE_EVENTS, total, id)
+  local function limit_large_records(stream, sizes, id, size, max_bytes)
+    local total = size + (tonumber(redis.call("ZRANGE", sizes, -1, -1, "WITHSCORES")[2]) or 0)
+    redis.call("ZADD", sizes, total, id)
     local excess = total - max_bytes
     if excess <= 0 then return end
-    for _, old in ipairs(redis.call("ZRANGEBYSCORE", KEY.LARGE_EVENTS, "-inf", excess - 1)) do
-      redis.call("ZREM", KEY.LARGE_EVENTS, old)
+    for _, old in ipairs(redis.call("ZRANGEBYSCORE", sizes, "-inf", excess - 1)) do
+      redis.call("ZREM", sizes, old)
     end
     -- The first member is now the newest record that does not fit.
-    local index, position = string.match(redis.call("ZRANGE", KEY.LARGE_EVENTS, 0, 0)[1], "(%d+)-(%d+)")
-    redis.call("XTRIM", KEY.EVENTS, "MINID", index .. "-" .. position + 1)
+    local index, position = string.match(redis.call("ZRANGE", sizes, 0, 0)[1], "(%d+)-(%d+)")
+    redis.call("XTRIM", stream, "MINID", index .. "-" .. position + 1)
+  end
+
+  -- The newest result is always kept. Like a record, it may already exist.
+  local function append_large_results(index, max_bytes)
+    for _, large in ipairs(large_results) do
+      local id, result = index .. "-" .. large.position, large.text
+      if not redis.pcall("XADD", KEY.EVENT_RESULTS, id, "r", result).err then
+        limit_large_records(KEY.EVENT_RESULTS, KEY.EVENT_RESULT_SIZES, id, #result, math.max(max_bytes, #result + 1))
+      end
+    end
+    large_results = {}
   end
 
   -- Appends the entry's changes to the stream. A record may already exist if Redis kept the stream and lost the
@@ -127,9 +146,10 @@ do
       if reply.err and not string.find(reply.err, "equal or smaller", 1, true) then error(reply.err) end
       local size = #changes + #attempts + #details
       if size > half / max_records and not reply.err then
-        limit_large_records(id, size + RECORD_OVERHEAD_BYTES, half)
+        limit_large_records(KEY.EVENTS, KEY.LARGE_EVENTS, id, size + RECORD_OVERHEAD_BYTES, half)
       end
     end
+    if #large_results > 0 then append_large_results(entry[ENTRY.INDEX], tonumber(max_bytes)) end
     previous_event_index, records, remaining, ended_attempts, all_details = entry[ENTRY.INDEX], {}, 0, {}, {}
   end
 end
