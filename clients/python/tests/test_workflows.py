@@ -122,12 +122,20 @@ class TestWithWorker:
         assert not file.exists()
 
     @pytest.mark.parametrize(
-        "how", ["used twice", "inside step", "astep", "1 MiB", "duration must"]
+        "how", ["used twice", "inside step", "astep", "16 MiB", "duration must"]
     )
     def test_misuse_is_not_retried(self, how: str) -> None:
         task = tasks.misuse.submit(how).wait(60)
         assert (task.status, task.attempts) == ("dead", 1)
         assert how in task.error
+
+    def test_results_and_step_values_can_have_16_mib(self) -> None:
+        assert tasks.largest_parent.submit().result(120) == [tasks.LARGEST_LENGTH] * 2
+
+    def test_a_larger_result_is_not_retried(self) -> None:
+        task = tasks.text_of.submit(tasks.LARGEST_LENGTH + 1).wait(60)
+        assert (task.status, task.attempts) == ("dead", 1)
+        assert "the limit is 16 MiB: store it elsewhere" in task.error
 
     def test_a_retry_submits_no_child_twice(self) -> None:
         parent = tasks.flaky_parent.with_options(concurrency_key=7).submit()

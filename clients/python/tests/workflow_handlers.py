@@ -15,6 +15,8 @@ from conftest import eventually
 from taskmesh import App, CurrentTask, NonRetryableError, RetryAfterError, Submission, current_task
 
 app = App()
+#: Its JSON has 16 MiB.
+LARGEST_LENGTH = 2**24 - 2
 
 
 def record_effect(file: Path, word: str) -> UUID:
@@ -159,6 +161,17 @@ def collect() -> list[Any]:
 
 
 @app.task
+def text_of(length: int) -> str:
+    return "x" * length
+
+
+@app.workflow
+def largest_parent() -> list[int]:
+    own = current_task().step("own", lambda: "x" * LARGEST_LENGTH)
+    return [len(own), len(text_of.invoke(LARGEST_LENGTH))]
+
+
+@app.task
 def misuse(how: str) -> None:
     ctx = current_task()
     ctx.step("once", int)
@@ -166,7 +179,7 @@ def misuse(how: str) -> None:
         "used twice": lambda: ctx.step("once", int),
         "inside step": lambda: ctx.step("outer", ctx.sleep, "inner", 1),
         "astep": lambda: ctx.step("async", asyncio.sleep, 0),
-        "1 MiB": lambda: ctx.step("large", lambda: "x" * 2**20),
+        "16 MiB": lambda: ctx.step("large", lambda: "x" * 2**24),
         "duration must": lambda: ctx.sleep("long", float("inf")),
     }[how]()
 

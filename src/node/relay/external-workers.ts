@@ -18,6 +18,7 @@ import { sidelinedError } from "../api/forwarding/detour.js";
 import type { NodeFitness } from "../api/handlers.js";
 import type { AppliedEntry, QueueMachine } from "../../queue/state/queue-machine.js";
 import { ExternalWorker, type ExternalWorkerOptions } from "./external-worker.js";
+import { maxValueBytesAt } from "../../contract/input/value-limits.js";
 
 /** Maximum streams per node. A rejected worker tries the next node. */
 const MAX_STREAMS = 1_000;
@@ -85,6 +86,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     const worker = new ExternalWorker({
       ...{ id, connection, fetchDefinitions, keyring, link, logger },
       supportsSharing: this.#supportsSharing,
+      maxResultBytes: () => maxValueBytesAt(machine.version.active),
       isOrdered: this.#options.isOrdered,
       hello: this.#withoutForeignIndex(hello),
       table: machine.table,

@@ -372,6 +372,7 @@ export class MeshWorker {
             types.has(type) || types.has(FALLBACK_TYPE) ? { place: "host" } : undefined,
         },
         places: { host: application },
+        maxResultBytes: () => this.#tasks.maxResultBytes,
         failed: (assignment, result) => this.#logFailure(assignment, result),
       },
       mesh: {

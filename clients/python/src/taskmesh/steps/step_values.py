@@ -24,7 +24,7 @@ from ..errors import NonRetryableError, message_of, warn_once
 from ..round_trip import FOR_PYTHON, SCALARS, encode_as, fields_of, find_changes
 from ..values import MAX_SAFE_INTEGER, Match, MismatchError, build_dataclass, json_of, restore
 
-MAX_VALUE_BYTES = 1_048_576
+MAX_VALUE_BYTES = 16 * 1_048_576
 #: Limits on the arguments, attributes and group members of a stored error.
 MAX_ERROR_PARTS = 50
 MAX_ERROR_PART_LENGTH = 4_096
@@ -71,7 +71,8 @@ def step_json(name: str, value: Any, annotation: Any) -> str:
         raise NonRetryableError(f"step {name!r} cannot be recorded: {error}") from None
     if (size := len(text.encode())) > MAX_VALUE_BYTES:
         raise NonRetryableError(
-            f"step {name!r} returned {size} bytes of JSON; the limit is 1 MiB, so return a reference"
+            f"step {name!r} returned {size} bytes of JSON; the limit is 16 MiB: "
+            "store it elsewhere and return a reference"
         )
     return text
 

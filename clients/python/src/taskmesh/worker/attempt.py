@@ -45,7 +45,9 @@ from .prefetch import Permit
 
 logger = logging.getLogger("taskmesh")
 
-MAX_RESULT_BYTES = 1_048_576
+MAX_RESULT_BYTES = 16 * 1_048_576
+#: The limit if an assignment names none.
+OLD_MAX_RESULT_BYTES = 1_048_576
 #: The mesh's maximum retry delay: one day, in seconds.
 MAX_RETRY_DELAY_SECONDS = 86_400
 
@@ -267,7 +269,7 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
                 # The handler's first step or wait reports any error.
                 with suppress(TaskmeshError):
                     await link.steps.aload()
-            return result_of(task, await link.acall(partial(task._acall, current)))
+            return result_of(task, await link.acall(partial(task._acall, current)), run.assigned)
     finally:
         try:
             ended_at = time.monotonic()
@@ -298,7 +300,7 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
                 with suppress(TaskmeshError):
                     link.steps.load()
                 run.check()
-            return result_of(task, link.call(partial(task._call, current)))
+            return result_of(task, link.call(partial(task._call, current)), run.assigned)
     finally:
         try:
             ended_at = time.monotonic()
@@ -420,14 +422,19 @@ def failed_outside_handler(assigned: TaskToRun, name: str, message: str, **optio
     return {"failure": failed}
 
 
-def result_of(task: Task[..., Any], value: Any) -> str:
+def result_of(task: Task[..., Any], value: Any, assigned: TaskToRun | None = None) -> str:
     try:
         text = native_json(value) or converted_result(task, value)
         size = len(text.encode())
     except (TypeError, ValueError, RecursionError) as error:
         raise UnusableResult(f"the handler's result is not JSON-serializable: {error}") from None
-    if size > MAX_RESULT_BYTES:
-        raise UnusableResult(f"the handler's result is {size} bytes of JSON; the limit is 1 MiB")
+    limit = (assigned.max_result_bytes or OLD_MAX_RESULT_BYTES) if assigned else MAX_RESULT_BYTES
+    if size > limit:
+        upgrade = "upgrade and start every node, or " if limit == OLD_MAX_RESULT_BYTES else ""
+        raise UnusableResult(
+            f"the handler's result is {size} bytes of JSON; the limit is {limit >> 20} MiB: "
+            f"{upgrade}store it elsewhere and return a reference"
+        )
     return text
 
 
