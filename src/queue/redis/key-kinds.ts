@@ -85,6 +85,8 @@ export const KEY_KINDS = {
   variableCounts: kind("variable-counts", "zset", INDEX, "how many variables each queue has"),
   variableBytes: kind("variable-bytes", "zset", INDEX, "the size of each queue's variables"),
   listed: kind("listed", "zset", INDEX, "listed tasks by queue, state and order, and by the parent that they block"),
+  /** See listed-keys.lua. */
+  listedKeys: kind("listed-keys", "hash", INDEX, "listed tasks by unique key, one per key; they are not in the two indexes of unique keys below"),
   unique: kind("unique:<key>", "string", INDEX, "the unfinished task that has a unique key"),
   debouncing: kind("debouncing:<key>", "zset", INDEX, "tasks of a debounce key that can still run"),
   keyed: kind("keyed:<kind>:<key>", "zset", INDEX, "all tasks with a unique or debounce key, by sequence"),

@@ -23,6 +23,7 @@ import {
 } from "./memory.js";
 import { asArray, asBytes, asText, readPacked } from "./records/message-pack.js";
 import { FamilyReader } from "./family-reader.js";
+import { listedTasksByScopedKey } from "./listed-key-reader.js";
 import { lookUpValues, readAll, readAtIndex, readOne } from "./checked-reads.js";
 import { decodeRunState, definitionOf } from "./records/run-state.js";
 import { RedisScript } from "./script.js";
@@ -313,12 +314,18 @@ export class TaskReader extends TaskSearch {
   async uniqueKeyOwners(uniqueKeys: readonly string[]): Promise<ReadonlyMap<string, string>> {
     const uniqueKeyOwners = new Map<string, string>();
     const names = uniqueKeys.map((key) => this.keys.unique(key));
-    const ids = (await lookUpValues(this, names)).map((id) => id?.toString());
+    const [holders, listed] = await Promise.all([
+      lookUpValues(this, names),
+      listedTasksByScopedKey(this, uniqueKeys),
+    ]);
+    const ids = holders.map((id) => id?.toString());
     const states = await this.getStates(ids.filter((id) => id !== undefined));
     uniqueKeys.forEach((key, i) => {
       const id = ids[i] ?? "";
-      const status = states.get(id)?.status;
-      if (status !== undefined && !isTerminal(status)) uniqueKeyOwners.set(key, id);
+      const owner = [{ id, state: states.get(id) }, listed.get(key)].find(
+        (task) => task?.state !== undefined && !isTerminal(task.state.status),
+      );
+      if (owner !== undefined) uniqueKeyOwners.set(key, owner.id);
     });
     return uniqueKeyOwners;
   }
@@ -326,6 +333,11 @@ export class TaskReader extends TaskSearch {
   /** For each submission ID, the newest task with the same unique key, finished or not. */
   async newestWithKey(tasks: readonly TaskDefinition[]): Promise<ReadonlyMap<string, string>> {
     const newest = new Map<string, string>();
+    const listed = await listedTasksByScopedKey(this, tasks.map(uniqueKeyOf));
+    for (const task of tasks) {
+      const id = listed.get(uniqueKeyOf(task))?.id;
+      if (id !== undefined) newest.set(task.id, id);
+    }
     let missing = tasks;
     // The index is shared by all scopes. Each round starts from the newest task, because tasks may be added or
     // removed between rounds.
@@ -343,7 +355,9 @@ export class TaskReader extends TaskSearch {
       missing = missing.filter((task, position) => {
         const key = uniqueKeyOf(task);
         const ownerId = candidates[position]?.find((id) => keyById.get(id) === key);
-        if (ownerId !== undefined) newest.set(task.id, ownerId);
+        const sequence = states.get(ownerId ?? "")?.sequence ?? -1;
+        if (ownerId !== undefined && sequence > (listed.get(key)?.state.sequence ?? -1))
+          newest.set(task.id, ownerId);
         return ownerId === undefined && candidates[position]?.length === depth;
       });
     }

@@ -64,11 +64,14 @@ export const SCRIPT_TABLES: Readonly<Record<string, Table>> = {
   ),
 };
 
+const STATE_FORMAT = `>${FIELDS.map(({ format }) => format).join("")}`;
+
 const SCALARS: Table = {
   ...Object.fromEntries(FIELDS.map(({ name, index }) => [name, index + 1])),
   ...Object.fromEntries(Object.entries(TaskStatus)),
   STATE_FIELD_COUNT: FIELDS.length,
-  STATE_FORMAT: `>${FIELDS.map(({ format }) => format).join("")}`,
+  STATE_FORMAT,
+  STATE_WITH_TRAILER_FORMAT: `${STATE_FORMAT}c0`,
   STATE_LAYOUT,
   /** Per Redis command. Below Lua's stack limit of 8000 values, and even so that pairs stay together. */
   MAX_ARGS: 6_000,

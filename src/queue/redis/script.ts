@@ -135,10 +135,17 @@ export function inlineConstants(source: string): string {
 //
 //   STATE_VALUES(s)              the arguments of `struct.pack` for the state `s`
 //   NEW_STATE { NAME = value }   a state whose other fields are 0 or ""; a value cannot contain a comma
+//   STATE_SLOTS                  reserves the named fields of a state in its constructor
+
+/** Lua rehashes a table whenever it outgrows its size, which a listed task's state would do four times. */
+const STATE_SLOTS = ["suspension", "listing", "previous", "counted_key", "indexed_member"]
+  .map((name) => `${name} = nil`)
+  .join(", ");
 
 /** @throws if NEW_STATE names an unknown field */
 export function expandStateMacros(source: string): string {
   return source
+    .replace(/\bSTATE_SLOTS\b/g, STATE_SLOTS)
     .replace(/\bSTATE_VALUES\((\w+)\)/g, (_macro, state: string) => packArguments(state))
     .replace(/\bNEW_STATE \{([^}]*)\}/g, (_macro, body: string) => tableConstructor(body));
 }
@@ -161,5 +168,5 @@ function tableConstructor(body: string): string {
     }
     values[FIELD[name as keyof typeof FIELD].index] = value;
   }
-  return `{ ${values.join(", ")} }`;
+  return `{ ${STATE_SLOTS}, ${values.join(", ")} }`;
 }

@@ -2,6 +2,7 @@
 // flattened. The encoding depends only on the entry, never on this node's clock.
 import { createHash } from "node:crypto";
 import { isAscii } from "node:buffer";
+import { VERSION_8 } from "../../../contract/input/mesh-versions.js";
 import type {
   Dead,
   EditCommand,
@@ -33,6 +34,7 @@ import {
   type RedisCommand,
   redisCommandsOf,
 } from "./command-cost.js";
+import { abbreviated } from "../records/abbreviation.js";
 import { PackedWriter } from "../records/message-pack.js";
 import { encodeOptions, STORED_SEPARATELY } from "../records/run-state.js";
 import { TransactionEncoder, type SharedEncoders } from "./transaction-encoder.js";
@@ -102,6 +104,8 @@ class EntryWriter extends PackedWriter {
   readonly payloads: Payload[] = [];
   /** That of the next new task. Sequences continue across all submissions in an entry. See taskSequence. */
   sequence = 0;
+  /** The mesh version of the current entry. */
+  version = 0;
 }
 
 export function encodeEntries(entries: readonly CommittedEntry[]): EncodedEntries {
@@ -115,6 +119,7 @@ export function encodeEntries(entries: readonly CommittedEntry[]): EncodedEntrie
     const count = commands.length + commands.filter(hasSuspension).length;
     w.array(ENTRY.LENGTH).number(index).number(atMs).array(count);
     w.sequence = index * MAX_TASKS_PER_ENTRY;
+    w.version = version;
     for (const command of commands) writeCommand(w, command, atMs);
     w.number(version);
   }
@@ -188,7 +193,7 @@ function writeCommand(w: EntryWriter, kind: RedisCommand, atMs: number): void {
 
 function writeTransact(w: EntryWriter, command: TransactCommand, atMs: number): void {
   const shared: SharedEncoders = {
-    submitItem: (task) => writeSubmitItem(w, task),
+    submitItem: (task, externalId) => writeSubmitItem(w, task, externalId),
     editSource: (edit) => writeEditSource(w, edit),
     ending: (end) =>
       end.$case === "release" ? writeReleases(w, [end.value]) : writeFinishes(w, [end.value]),
@@ -360,9 +365,11 @@ function isLarge(data: Payload): boolean {
   return isAscii(data) || data.toString().length > INLINE_TEXT_LENGTH;
 }
 
-function writeSubmitItem(writer: EntryWriter, task: TaskDefinition): void {
+function writeSubmitItem(writer: EntryWriter, task: TaskDefinition, externalId?: string): void {
   const isStoredSeparately = isLarge(task.data);
-  const stored = isStoredSeparately ? { ...task, data: "" } : task;
+  const inline = isStoredSeparately ? { ...task, data: "" } : task;
+  const stored =
+    externalId && writer.version >= VERSION_8 ? abbreviated(inline, externalId) : inline;
   writer
     .text(task.id)
     .text(laneName(task.queue, task.priority))

@@ -47,7 +47,7 @@ import {
 /** The parts that transactions share with other commands. */
 export interface SharedEncoders {
   /** Writes the values of a new task, with the next sequence of the entry. */
-  readonly submitItem: (task: TaskDefinition) => void;
+  readonly submitItem: (task: TaskDefinition, externalId: string | undefined) => void;
   /** Writes a definition with the new values, whether it has data, and the position of large data. */
   readonly editSource: (edit: Pick<EditChange, "data" | "priority">) => void;
   /** Writes a Finish or Release command of one item. */
@@ -211,7 +211,7 @@ export class TransactionEncoder {
   #submit({ task, numbered, externalId, rank, placement, parentage }: SubmitChange): void {
     if (task?.$case !== "definition") throw new Error("cannot encode a task without a definition");
     this.#w.array(SUBMIT_CHANGE.LENGTH).number(CHANGE_KIND.SUBMIT).array(SUBMIT_ITEM.LENGTH);
-    this.#shared.submitItem(task.value);
+    this.#shared.submitItem(task.value, numbered ? undefined : externalId);
     this.#w.number(this.#atMs + IDEMPOTENCY_WINDOW_MS).boolean(numbered);
     this.#w.optional(externalId).number(rank);
     this.#placement(placement);

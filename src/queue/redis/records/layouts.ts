@@ -249,6 +249,7 @@ export const LISTING = record(
   "PLACE", // digits that order it in its line; "" unless it is pending or running
   "BLOCKERS", // number of children that block it
   "PARK PARENTAGE", // 0 for none
+  "KEY_PREFIX", // what precedes the external ID in its unique key; absent unless listed-keys.lua has the key
 );
 export const PARK = record("HELD DELAY FRONT NOTICE");
 export const PARENTAGE = record(

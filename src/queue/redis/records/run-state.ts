@@ -12,6 +12,7 @@ import {
 import { deadlineAtMs, uniqueKeyOf } from "../../state/definition-rules.js";
 import { isWakeEvent } from "../../task/step-rules.js";
 import { parseLaneName } from "../keys.js";
+import { expanded, isAbbreviated } from "./abbreviation.js";
 import {
   asArray,
   asNumber,
@@ -68,7 +69,7 @@ export interface RunState {
   readonly finishedAtMs: number;
   readonly workerId: string;
   readonly fence: number;
-  /** The protobuf-encoded TaskDefinition, without its data if that is stored in a separate key. */
+  /** The TaskDefinition as it is stored. `definitionOf` decodes it. */
   readonly definition: Buffer;
   /** JSON text, or "elsewhere" if it is stored in a separate key. */
   readonly result:
@@ -141,7 +142,10 @@ export function decodeRunState(bytes: Buffer): RunState {
 
 /** Decodes a state's definition. Its data is empty if that is stored in a separate key. */
 export function definitionOf(state: RunState): TaskDefinition {
-  return TaskDefinition.decode(state.definition);
+  const stored = TaskDefinition.decode(state.definition);
+  return isAbbreviated(stored)
+    ? expanded(stored, state.queue, state.listing?.externalId ?? "")
+    : stored;
 }
 
 export function listingOf(stored: Packed): Listing {

@@ -3,6 +3,7 @@
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { type AttemptRecord, TaskDefinition, type TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { parseLaneName } from "../keys.js";
+import { expanded, expandedText, isAbbreviated } from "./abbreviation.js";
 import { readPackedSequence } from "./message-pack.js";
 import { decodeOptions, historyOf, listingOf, type TaskOptions } from "./run-state.js";
 import { FIELD, StateReader, storedStatus } from "./state-layout.js";
@@ -10,6 +11,7 @@ import { FIELD, StateReader, storedStatus } from "./state-layout.js";
 /** Field numbers of TaskDefinition. */
 const TYPE_FIELD = 2;
 const DATA_FIELD = 3;
+const QUEUE_FIELD = 4;
 const CREATED_AT_FIELD = 11;
 const AFTER_FIELD = 32;
 const PARENT_FIELD = 41;
@@ -65,7 +67,14 @@ export class StateView extends StateReader {
 
   /** The definition's data is empty if it is stored in a separate key. */
   get definition(): TaskDefinition {
-    return TaskDefinition.decode(this.bytes(FIELD.DEFINITION));
+    const stored = TaskDefinition.decode(this.bytes(FIELD.DEFINITION));
+    return isAbbreviated(stored) ? expanded(stored, this.queue, this.externalId ?? "") : stored;
+  }
+
+  /** Contains the data and keys of an abbreviated definition in full, without the cost of decoding it. */
+  get expandedBytes(): Buffer | undefined {
+    if (this.#seekDefinitionField(QUEUE_FIELD) !== undefined) return undefined;
+    return Buffer.from(expandedText(this.text(FIELD.DEFINITION), this.externalId ?? ""));
   }
 
   /** The protobuf-encoded TaskError, or empty if there is none. */

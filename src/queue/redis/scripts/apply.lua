@@ -118,6 +118,7 @@ for _, entry in ipairs(entries) do
   end
   close_outcome(entry)
   append_events(entry, ARGV[5])
+  entry[ENTRY.COMMANDS] = nil -- or every cycle of the garbage collector would traverse them
 end
 flush()
 close_dump()

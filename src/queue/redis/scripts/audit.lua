@@ -7,6 +7,7 @@
 --- @uses backlog-index.lua: backlog_member, blocks_key, order_members, order_prefix
 --- @uses keys.lua: KEY, PREFIX
 --- @uses ledger.lua: ledger
+--- @uses listed-keys.lua: listed_keys
 --- @uses listing.lua: listings
 --- @uses options.lua: family_of, has_due_time, index_waits, is_awaited, is_finished, is_held, options_of, retention_of
 --- @uses state.lua: FINISHED_INDEX, STATUS_INDEX, queue_of, read_state
@@ -90,6 +91,10 @@ local function check_task(id, state)
     if member and not redis.call("ZSCORE", KEY.LISTED, member) then
       report_mismatch(id, "is missing in the set listed")
     end
+  end
+  local listed_key = listed_keys.key_of(state)
+  if listed_key and redis.call("HGET", KEY.LISTED_KEYS, listed_key) ~= id then
+    report_mismatch(id, "is missing in the hash listed-keys")
   end
   local prefix = order_prefix(state)
   for _, member in ipairs(prefix and { order_members(id, state, prefix) } or {}) do

@@ -39,6 +39,28 @@ export function rangeAfter(range: SequenceRange, sequence: number, order: Order)
     : { above: Math.max(range.above, sequence), below: range.below };
 }
 
+/** Adds the tasks that no set has to a step through `range`, unless they belong to a later one. */
+export function withTasks(
+  { tasks, isExhausted }: IndexStep,
+  others: readonly IndexedTask[],
+  { above, below }: SequenceRange,
+  order: Order,
+): IndexStep {
+  const last = isExhausted ? undefined : tasks.at(-1)?.sequence;
+  const added = others.filter(
+    ({ sequence }) =>
+      sequence > above &&
+      sequence < below &&
+      (last === undefined || comesAfter(last, sequence, order)),
+  );
+  if (added.length === 0) return { tasks, isExhausted };
+  const sign = order === "newest" ? -1 : 1;
+  return {
+    tasks: [...tasks, ...added].sort((a, b) => sign * (a.sequence - b.sequence)),
+    isExhausted,
+  };
+}
+
 /** Up to `count` tasks from the start of a range in `keys`. Returns at least one if any exist. */
 export async function readMerged(
   keyspace: KeyspaceOptions,

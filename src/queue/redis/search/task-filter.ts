@@ -99,8 +99,9 @@ export class TaskMatcher {
     const text = this.#text;
     if (text === undefined) return "yes";
     // Most tasks do not contain the text. Decode only those whose bytes do, or that are encrypted.
-    if ((data !== undefined || mayContain(bytes, text)) && this.#isInTask(text, view, data))
-      return "yes";
+    const mayMatch =
+      data !== undefined || mayContain(bytes, text) || mayContain(view.expandedBytes, text);
+    if (mayMatch && this.#isInTask(text, view, data)) return "yes";
     return view.hasData || data !== undefined ? "no" : "by-data";
   }
 
@@ -200,8 +201,8 @@ export class TaskMatcher {
 
 const ENCRYPTED_MARKER = Buffer.from(`${CIPHERTEXT_PREFIX}1.`);
 
-function mayContain(bytes: Buffer, text: TextPattern): boolean {
-  return text.isInBytes(bytes) || bytes.includes(ENCRYPTED_MARKER);
+function mayContain(bytes: Buffer | undefined, text: TextPattern): boolean {
+  return bytes !== undefined && (text.isInBytes(bytes) || bytes.includes(ENCRYPTED_MARKER));
 }
 
 export function isSet(value: TaskFilter[keyof TaskFilter]): boolean {

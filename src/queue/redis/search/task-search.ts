@@ -12,6 +12,7 @@ import { TaskStore } from "../task-store.js";
 import {
   rangeAfter,
   readMerged,
+  withTasks,
   type IndexedTask,
   type Order,
   type SequenceRange,
@@ -19,6 +20,7 @@ import {
   type IndexStep,
 } from "./sequence-index.js";
 import { type TaskFilter, TaskMatcher } from "./task-filter.js";
+import { listedTasksWithKeys } from "../listed-key-reader.js";
 import { unindexedKeyCandidates } from "../migration.js";
 
 /**
@@ -94,8 +96,10 @@ export class TaskSearch extends TaskStore {
   }
 
   async #candidatesOf(query: SearchQuery, order: Order): Promise<Candidates> {
-    const { ids = [], within = FULL_RANGE } = query;
-    const keyed = (await this.#keyCandidates(query))?.filter(
+    const { ids = [], within = FULL_RANGE, uniqueKey } = query;
+    const found = await listedTasksWithKeys(this, uniqueKey === undefined ? [] : [uniqueKey]);
+    const listed = found.map(({ id, state }) => ({ id, sequence: state.sequence }));
+    const keyed = (await this.#keyCandidates(query, listed))?.filter(
       (id) => ids.length === 0 || ids.includes(id),
     );
     if (keyed !== undefined || ids.length > 0)
@@ -112,7 +116,8 @@ export class TaskSearch extends TaskStore {
     return {
       within: { above: Math.max(above, within.above), below: Math.min(below, within.below) },
       firstCount: FIRST_STEP_TASKS,
-      read: (range, count) => readMerged(this, sources, range, order, count),
+      read: async (range, count) =>
+        withTasks(await readMerged(this, sources, range, order, count), listed, range, order),
     };
   }
 
@@ -151,11 +156,16 @@ export class TaskSearch extends TaskStore {
     return checked;
   }
 
-  /** The candidates for the filter's key, unless the sets of `sourcesOf` contain them all. */
-  async #keyCandidates(filter: TaskFilter): Promise<string[] | undefined> {
+  /** The candidates for the filter's key, unless `listed` and the sets of `sourcesOf` contain them all. */
+  async #keyCandidates(
+    filter: TaskFilter,
+    listed: readonly IndexedTask[],
+  ): Promise<string[] | undefined> {
     const { idempotencyKey: key, uniqueKey, queues = [], types = [] } = filter;
-    if (key === undefined)
-      return uniqueKey === undefined ? undefined : unindexedKeyCandidates(this, uniqueKey);
+    if (key === undefined) {
+      if (uniqueKey === undefined) return undefined;
+      return (await unindexedKeyCandidates(this, uniqueKey))?.concat(listed.map(({ id }) => id));
+    }
     const names = [
       key,
       ...queues.map((queue) => scopedKey({ keyScope: KeyScope.QUEUE, queue, type: "" }, key)),

@@ -20,6 +20,7 @@ import { QUEUE, TransactionLog } from "./transaction-log.js";
 const { AT_MS, definition, submit } = command;
 const LATER_MS = AT_MS + 10_000;
 const LINE = lineName(definition("p"));
+const LISTED_KEY = { uniqueKey: "job-2", keyScope: KeyScope.QUEUE };
 const STATUSES = ["PENDING", "SCHEDULED", "RUNNING", "COMPLETED", "DEAD", "CANCELLED"] as const;
 const operation = (kind: command.CommandKind) => command.operate("new", LATER_MS + 1, kind);
 
@@ -51,6 +52,8 @@ const ENTRIES: Record<string, command.CommandKind> = {
       [changes.list(3, {}, { uniqueKey: "job", keyScope: KeyScope.QUEUE })],
     ),
   ),
+  "listed key": call(2, changes.list(3, { externalId: "2" }, LISTED_KEY)),
+  "submission with a listed key": submit(definition("n", LISTED_KEY)),
   condition: call(
     2,
     changes.branch([conditions.anyTask(TaskState.PENDING)], [changes.publish("a")]),
@@ -88,6 +91,9 @@ function reads(): Record<string, () => Promise<unknown>> {
     "newest with a key": () => reader.newestWithKey([definition("n", { uniqueKey: "u" })]),
     list: () => reader.list(page),
     "list by key": () => reader.listIds({ ...page, uniqueKey: "u" }),
+    "list by a listed key": () => reader.listIds({ ...page, uniqueKey: LISTED_KEY.uniqueKey }),
+    "newest with a listed key": () => reader.newestWithKey([definition("n", LISTED_KEY)]),
+    "query of a listed key": () => listed.query(queries.task({ uniqueKey: LISTED_KEY.uniqueKey })),
     count: () => reader.count({ statuses: [TaskStatus.DEAD], waitLimitMs: 60_000 }),
     counts: () => reader.counts(),
     steps: () => reader.getSteps("c", ""),

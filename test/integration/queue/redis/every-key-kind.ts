@@ -30,7 +30,7 @@ export const DAMAGES: [string, (redis: Redis, key: string) => Promise<unknown>][
     "has lost a part",
     async (redis, key) => {
       const type = await redis.type(key);
-      if (type === "hash") return redis.hdel(key, "usage");
+      if (type === "hash") return redis.hdel(key, "usage", "job-2");
       return type === "zset" ? redis.zpopmin(key) : redis.set(key, "");
     },
   ],
@@ -90,7 +90,8 @@ export async function storeState(log: command.AppliedLog, kind?: KeyKind): Promi
     call(
       1,
       changes.list(1, {}, { uniqueKey: "job", keyScope: KeyScope.QUEUE }),
-      changes.list(2),
+      changes.list(2, {}, { uniqueKey: "job-2", keyScope: KeyScope.QUEUE }),
+      changes.list(4, {}, { uniqueKey: "job-4", keyScope: KeyScope.QUEUE }),
       changes.set("k", "v"),
       changes.increment("counter"),
       changes.set({ key: "own", owner: taskRef(idOf(1)) }, "v"),

@@ -1,12 +1,15 @@
 // Tests with seeded logs that transactions never break the apply script, and that their effect depends only on the log.
 import type { Redis } from "ioredis";
 import { expect, it } from "vitest";
+import { VERSION_7 } from "../../../../src/contract/input/mesh-versions.js";
 import { KeyScope, TaskState, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
 import type { Change, Condition } from "../../../../src/gen/mesh/v1/transaction.js";
 import { type AuditFinding, RedisAudit } from "../../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../../src/queue/redis/dump.js";
 import { RedisRestorer } from "../../../../src/queue/redis/restorer.js";
+import { uniqueKeyOf } from "../../../../src/queue/state/definition-rules.js";
 import type { CommittedEntry } from "../../../../src/queue/state/committed-entry.js";
+import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
 import { seededRandom } from "../../../../src/rpc/links/link-table.js";
 import {
   changes as change,
@@ -42,8 +45,12 @@ class LogGenerator {
   readonly #random: () => number;
   readonly #fences = new Map<string, number>();
 
+  /** The first entry of the latest mesh version. */
+  readonly #upgradeIndex: number;
+
   constructor(seed: number) {
     this.#random = seededRandom(seed);
+    this.#upgradeIndex = this.#pick(0, 0, ENTRIES / 4, Infinity);
   }
 
   below(limit: number): number {
@@ -53,7 +60,12 @@ class LogGenerator {
   entry(index: number): CommittedEntry {
     this.atMs += this.below(10);
     const commands = this.#some(3, () => this.#command(index));
-    return command.entry(index, commands, this.atMs);
+    return command.entry(
+      index,
+      commands,
+      this.atMs,
+      index < this.#upgradeIndex ? undefined : SUPPORTED_VERSION,
+    );
   }
 
   #pick<T>(...values: T[]): T {
@@ -151,8 +163,10 @@ class LogGenerator {
       this.#json(),
     );
     const submitted = this.below(6) === 0 ? { ...listing, placement: finished } : listing;
+    // A key that ends with the external ID is indexed differently.
+    const named = keyed && this.#pick({}, { externalId: "u" }, { externalId: "u" });
     const submit = () =>
-      change.list(this.below(TASKS), submitted, { data: this.#json(), ...keyed });
+      change.list(this.below(TASKS), { ...submitted, ...named }, { data: this.#json(), ...keyed });
     const fields = { data: this.#maybe(this.#json()), priority: this.#maybe(this.below(2)) };
     const value = this.#pick<Parameters<typeof change.set>[1]>("text", 1, this.#ref(), undefined);
     return this.#pick(
@@ -182,6 +196,7 @@ async function contentOf(redis: Redis, omitted = /^$/): Promise<Record<string, u
   const read = async (key: string): Promise<[string, unknown]> => {
     const type = await redis.type(key);
     if (type === "zset") return [key, await redis.zrange(key, 0, "-1", "WITHSCORES")];
+    if (key.endsWith(":listed-keys")) return [key, await redis.hgetall(key)];
     const bytes = await (type === "string" ? redis.getBuffer(key) : redis.dumpBuffer(key));
     return [key, bytes?.toString("latin1")];
   };
@@ -254,6 +269,32 @@ it.each(SEEDS)("log %i gives the same state after a snapshot that it overlapped"
   const expected = await contentOf(source.redis, notInSnapshots);
   expect(await contentOf(copy.redis, notInSnapshots)).toEqual(expected);
   expect(await findingsOf(copy)).toEqual([]);
+});
+
+it.each(SEEDS)("log %i has the same effect with the layouts of mesh version 7", async (seed) => {
+  const log = logOf(new LogGenerator(1_000 + seed));
+  const keyed = command.definition("new", { uniqueKey: "u", keyScope: KeyScope.QUEUE });
+  const observe = async ({ log: { applier, reader } }: LoggedRedis, version: number) => {
+    const seen = [];
+    for (const piece of splitLog(log, [4])) {
+      const entries = piece.map(({ batch, ...rest }) => ({
+        ...rest,
+        batch: batch && { ...batch, version },
+      }));
+      seen.push(
+        await applier.apply(entries),
+        await reader.getTasks(Array.from({ length: TASKS }, (_, n) => idOf(n))),
+        await reader.uniqueKeyOwners([uniqueKeyOf(keyed)]),
+        await reader.newestWithKey([keyed]),
+        await reader.listIds({ uniqueKey: "u", limit: TASKS, waitLimitMs: 60_000 }),
+      );
+    }
+    return seen;
+  };
+
+  expect(await observe(await freshRedis(0), SUPPORTED_VERSION)).toEqual(
+    await observe(await freshRedis(1), VERSION_7),
+  );
 });
 
 it("a snapshot keeps a large result that a later entry copies and then deletes", async () => {

@@ -50,7 +50,7 @@ do
   -- Records a task's current state as a change.
   function record_change(id, state, details)
     local status, attempts, worker, lane = state[STATUS], state[ATTEMPTS], state[WORKER], state[LANE]
-    local type = type_of(id, state[DEFINITION])
+    local type = status == 0 and "" or type_of(id, state[DEFINITION])
     if remaining == 0 then
       record, remaining, run_status =
         EVENT_RECORD { PREVIOUS = 0, AT_MS = 0, IS_LAST = false }, LIMIT.CHANGES_PER_RECORD, nil
@@ -91,7 +91,7 @@ do
   end
 
   -- A notice is a change without a status whose ID is the text.
-  local notice_source = { [STATUS] = 0, [ATTEMPTS] = 0, [WORKER] = "", [DEFINITION] = "" }
+  local notice_source = { [STATUS] = 0, [ATTEMPTS] = 0, [WORKER] = "" }
   function record_notice(queue, text, details)
     notice_source[LANE] = "0:" .. queue
     record_change(text, notice_source, details)

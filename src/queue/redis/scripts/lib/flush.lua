@@ -5,6 +5,7 @@
 --- @uses counts.lua: count_transition, write_counts
 --- @uses dump-record.lua: dump
 --- @uses keys.lua: KEY
+--- @uses listed-keys.lua: listed_keys
 --- @uses listing.lua: listings
 --- @uses options.lua: family_of, has_due_time, index_options, is_awaited, is_held, retention_of
 --- @uses state.lua: FINISHED_INDEX, STATUS_INDEX, pack_state, queue_of
@@ -53,14 +54,14 @@ do
 
   local function replace_member(old, new)
     if old == new then return end
-    if old then add(removes.of(KEY.LISTED), old) end
-    if new then add(adds.of(KEY.LISTED), "0", new) end
+    if old then add(removes[KEY.LISTED], old) end
+    if new then add(adds[KEY.LISTED], "0", new) end
   end
 
   local function unindex_finished(id, state, status)
     local key, _, queue_set = retention_of(state, status)
-    add(removes.of(key), id)
-    if queue_set then add(removes.of(queue_set), id) end
+    add(removes[key], id)
+    if queue_set then add(removes[queue_set], id) end
   end
 
   -- Takes a task out of the sets of its stored status, or records that it is new.
@@ -70,15 +71,15 @@ do
       return
     end
     local key = status_set_of(state, before)
-    add(removes.of(key), id)
+    add(removes[key], id)
     if before == PENDING then
       changed_lanes[key] = true
-      add(removes.of(KEY.BACKLOG), backlog_member(id, state, state.indexed_place or state[SEQUENCE]))
+      add(removes[KEY.BACKLOG], backlog_member(id, state, state.indexed_place or state[SEQUENCE]))
     elseif before == SCHEDULED then
-      add(removes.of(KEY.DUE), id)
+      add(removes[KEY.DUE], id)
     elseif before ~= RUNNING then
       unindex_finished(id, state, before)
-      if before == COMPLETED then add(removes.of(KEY.HELD), id) end
+      if before == COMPLETED then add(removes[KEY.HELD], id) end
     end
   end
 
@@ -88,14 +89,17 @@ do
     local state, before = tasks[id], stored_status[id]
     count_transition(state, before, nil)
     leave_status(id, state, before)
-    if before then add(removes.of(KEY.ALL), id) end
+    if before then add(removes[KEY.ALL], id) end
     if state.listing then
       listings.depart(state)
       replace_member(before and state.indexed_member, nil)
       replace_member(before and state.indexed_blocker, nil)
+      local key = listed_keys.key_of(state)
+      if key then listed_keys.ids[key] = false end
+      if key and before then add(removes[KEY.LISTED_KEYS], key) end
     end
     local prefix = before and not FINISHED_INDEX[before] and order_prefix(state)
-    if prefix then add(removes.of(KEY.KEY_ORDER), order_members(id, state, prefix)) end
+    if prefix then add(removes[KEY.KEY_ORDER], order_members(id, state, prefix)) end
     tasks[id], stored_status[id] = false, nil
   end
 
@@ -104,71 +108,73 @@ do
     if before ~= status then
       count_transition(state, before, status)
       leave_status(id, state, before)
-      if not before then add(adds.of(KEY.ALL), sequence, id) end
+      if not before then add(adds[KEY.ALL], sequence, id) end
       local key = status_set_of(state, status)
-      add(adds.of(key), sequence, id)
+      add(adds[key], sequence, id)
       if status == PENDING then
         changed_lanes[key] = true
-        add(adds.of(KEY.BACKLOG), "0", backlog_member(id, state))
+        add(adds[KEY.BACKLOG], "0", backlog_member(id, state))
       end
     elseif status == PENDING and state.listing and state.listing[LISTING.PLACE] ~= state.indexed_place then
-      add(removes.of(KEY.BACKLOG), backlog_member(id, state, state.indexed_place or sequence))
-      add(adds.of(KEY.BACKLOG), "0", backlog_member(id, state))
+      add(removes[KEY.BACKLOG], backlog_member(id, state, state.indexed_place or sequence))
+      add(adds[KEY.BACKLOG], "0", backlog_member(id, state))
     end
     if state.listing then
       local old_member, old_blocker = before and state.indexed_member, before and state.indexed_blocker
       listings.remember(id, state)
       replace_member(old_member, state.indexed_member)
       replace_member(old_blocker, state.indexed_blocker)
+      local key = not before and listed_keys.key_of(state)
+      if key then add(adds[KEY.LISTED_KEYS], key, id) end
     end
     local prefix = not (before == PENDING and status == RUNNING) and order_prefix(state)
     if prefix then
       local own, shared = order_members(id, state, prefix)
       if blocks_key(state) then
-        add(adds.of(KEY.KEY_ORDER), "0", own)
-        if shared then add(adds.of(KEY.KEY_ORDER), "0", shared) end
+        add(adds[KEY.KEY_ORDER], "0", own)
+        if shared then add(adds[KEY.KEY_ORDER], "0", shared) end
       else
-        add(removes.of(KEY.KEY_ORDER), own, shared)
+        add(removes[KEY.KEY_ORDER], own, shared)
       end
     end
     if FINISHED_INDEX[status] then
       local held = state[OPTIONS] ~= "" and is_held(state)
       if not held then
         local key, score, queue_set = retention_of(state, status)
-        add(adds.of(key), time_text(score), id)
-        if queue_set then add(adds.of(queue_set), time_text(state[FINISHED_AT]), id) end
+        add(adds[key], time_text(score), id)
+        if queue_set then add(adds[queue_set], time_text(state[FINISHED_AT]), id) end
       elseif before == status then
         unindex_finished(id, state, status)
       end
       -- An older release finds awaited tasks in SETTLING.
       if held and status == COMPLETED and not is_awaited(state) then
-        add(adds.of(KEY.HELD), sequence, id)
+        add(adds[KEY.HELD], sequence, id)
       elseif before == COMPLETED then
-        add(removes.of(KEY.HELD), id)
+        add(removes[KEY.HELD], id)
       end
     end
     if state[OPTIONS] ~= "" then
       index_options(id, state, before)
       local family = not before and family_of(state)
       if family and family[FAMILY.PARENT] ~= "" then
-        add(adds.of(KEY.CHILDREN_OF .. family[FAMILY.PARENT]), sequence, id)
+        add(adds[KEY.CHILDREN_OF .. family[FAMILY.PARENT]], sequence, id)
       end
     end
     if status == SCHEDULED and has_due_time(state) then
-      add(adds.of(KEY.DUE), time_text(state[RUN_AT]), id)
+      add(adds[KEY.DUE], time_text(state[RUN_AT]), id)
     elseif status == SCHEDULED and before == SCHEDULED then
-      add(removes.of(KEY.DUE), id)
+      add(removes[KEY.DUE], id)
     end
   end
 
   function flush()
-    if #changed == 0 and #removes.keys == 0 then return write_counts() end
+    if #changed == 0 and #removes == 0 then return write_counts() end
     local writes, count = {}, 0
     for n = 1, #changed do
       local id = changed[n]
       local state = tasks[id]
       if state then
-        writes[count + 1], writes[count + 2], count = KEY.STATE .. id, pack_state(state), count + 2
+        writes[count + 1], writes[count + 2], count = KEY.STATE .. id, state.packed or pack_state(state), count + 2
         index_task(id, state, stored_status[id])
         stored_status[id] = state[STATUS]
       end
@@ -176,14 +182,14 @@ do
     end
     if dump then save_images(changed) end
     call_in_chunks("MSET", nil, writes)
-    for _, key in ipairs(removes.keys) do
-      call_in_chunks("ZREM", key, removes[key])
+    for _, key in ipairs(removes) do
+      call_in_chunks(key == KEY.LISTED_KEYS and "HDEL" or "ZREM", key, removes[key])
     end
-    for _, key in ipairs(adds.keys) do
-      call_in_chunks("ZADD", key, adds[key])
+    for _, key in ipairs(adds) do
+      call_in_chunks(key == KEY.LISTED_KEYS and "HSET" or "ZADD", key, adds[key])
     end
     for key in pairs(changed_lanes) do
-      update_lane_index(key, adds[key] ~= nil)
+      update_lane_index(key, rawget(adds, key) ~= nil)
     end
     write_counts()
     for lane in pairs(lanes_with_new_tasks) do

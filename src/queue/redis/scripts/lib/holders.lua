@@ -1,5 +1,6 @@
 -- Finds the tasks that hold a child or a unique key.
 --- @uses keys.lua: KEY
+--- @uses listed-keys.lua: listed_keys
 --- @uses options.lua: holds_children, is_finished
 --- @uses working-set.lua: load_task, tasks
 --- @defines retaining_parent, unique_key_holder
@@ -14,7 +15,12 @@ end
 -- Returns the unfinished task that holds a unique key, or nil. It checks the task's state, so that a stale key
 -- cannot block submissions.
 local function unique_key_holder(key)
-  local id = key ~= "" and redis.call("GET", KEY.UNIQUE .. key)
+  local queue, unscoped = listed_keys.split(key)
+  if queue then
+    local listed_id, state = listed_keys.find(queue, unscoped)
+    if listed_id and not is_finished(state) then return listed_id end
+  end
+  local id = key ~= "" and not listed_keys.has_no_others[key] and redis.call("GET", KEY.UNIQUE .. key)
   if not id then return nil end
   return load_task(id) and not is_finished(tasks[id]) and id or nil
 end

@@ -117,26 +117,34 @@ do
     end
   end
 
-  -- Checks the keys that have no value. Most are records of new tasks, which one command can rule out.
+  -- Checks the keys whose members are in `set`. Most are new, which one command can rule out.
+  local function check_listed(set, members, key_prefix)
+    -- An ACL that was written for an older release may deny ZMSCORE.
+    local scores = redis.pcall("ZMSCORE", set, unpack(members))
+    for i = 1, #members do
+      if scores[i] ~= false then check(key_prefix .. members[i]) end
+    end
+  end
+
+  -- Checks the keys that have no value.
   local function check_each(keys, values)
-    local ids, count, find, sub, id_start = {}, 0, string.find, string.sub, #KEY.STATE + 1
+    local ids, measured, find, sub, id_start = {}, {}, string.find, string.sub, #KEY.STATE + 1
     for i = 1, #keys do
       local key, value = keys[i], values and values[i]
       if (not value or value == "") and not is_checked[key] then
         if find(key, KEY.STATE, 1, true) == 1 then
-          ids[count + 1], count = sub(key, id_start), count + 1
+          ids[#ids + 1] = sub(key, id_start)
+        elseif is_checked[IS_COMPLETE] and #keys > 2 and measures[match(key, "^[^:]*:?", name_start)] then
+          measured[#measured + 1] = key
         else
           check(key)
         end
       end
     end
-    if count == 0 then return end
+    if #measured > 0 then check_listed(KEY.LEDGER, measured, "") end
+    if #ids == 0 then return end
     if not is_checked[KEY.ALL] then check(KEY.ALL) end
-    -- An ACL that was written for an older release may deny ZMSCORE.
-    local scores = redis.pcall("ZMSCORE", KEY.ALL, unpack(ids))
-    for i = 1, count do
-      if scores[i] ~= false then check(KEY.STATE .. ids[i]) end
-    end
+    check_listed(KEY.ALL, ids, KEY.STATE)
   end
 
   local function forget(keys)

@@ -3,21 +3,21 @@
 --   LISTED  <queue> \0 <sort key> <task ID>
 --           \1 <sequence of a parent> \1 <ID of a child that blocks it>
 -- A sort key is the digit of a mesh.v1.TaskState, followed by the place of a pending task, or by a time and a tick.
+-- Since mesh version 8, the listing of a pending task stores only the digit, because it has the place anyway.
 --- @uses state.lua: queue_of
 --- @defines TASK_ID_LENGTH, listings
 
 local TASK_ID_LENGTH = 26
 
--- `unflushed` counts the changes to LISTED since the last flush, by range; see listed-ranges.lua.
+-- `unflushed` counts the changes to LISTED since the last flush, by queue and digit; see listed-ranges.lua.
 local listings = { unflushed = {} }
 
 function listings.range_of(queue, digit)
-  local prefix = queue .. "\0" .. digit
-  local range = listings.unflushed[prefix]
-  if not range then
-    range = { prefix = prefix, arrivals = 0, departures = 0, trimmed = 0, earliest_ms = math.huge }
-    listings.unflushed[prefix] = range
-  end
+  local ranges = listings.unflushed[queue] or {}
+  local range = ranges[digit]
+  if range then return range end
+  range = { prefix = queue .. "\0" .. digit, arrivals = 0, departures = 0, trimmed = 0, earliest_ms = math.huge }
+  listings.unflushed[queue], ranges[digit] = ranges, range
   return range
 end
 
@@ -75,12 +75,11 @@ function listings.update(entry, state)
   local digit = status == PENDING and STATE_DIGIT.PENDING or listings.state_of(state)
   local at_ms = state[status == SCHEDULED and RUN_AT or status == RUNNING and STARTED_AT or FINISHED_AT]
   if status == PENDING then
-    listing[LISTING.SORT_KEY] = digit .. listing[LISTING.PLACE]
-  else
-    local prefix = string.format("%s%014d", digit, at_ms)
-    if string.sub(listing[LISTING.SORT_KEY], 1, #prefix) ~= prefix then
-      listing[LISTING.SORT_KEY] = string.format("%s%012d%06d", prefix, listings.tick(entry))
-    end
+    listing[LISTING.SORT_KEY] = entry[ENTRY.VERSION] >= 8 and digit or digit .. listing[LISTING.PLACE]
+  elseif
+    digit ~= state.previous or string.find(listing[LISTING.SORT_KEY], string.format("%014d", at_ms), 2, true) ~= 2
+  then
+    listing[LISTING.SORT_KEY] = string.format("%s%014d%012d%06d", digit, at_ms, listings.tick(entry))
   end
   if listing[LISTING.SORT_KEY] == state.counted_key then return end
   listings.depart(state)
@@ -95,8 +94,9 @@ end
 
 -- Returns a listed task's members of LISTED. The second is false unless it blocks its parent.
 function listings.members(id, state, listing)
-  local parentage = listing[LISTING.PARENTAGE]
-  return queue_of(state[LANE]) .. "\0" .. listing[LISTING.SORT_KEY] .. id,
+  local parentage, sort_key = listing[LISTING.PARENTAGE], listing[LISTING.SORT_KEY]
+  local place = sort_key == STATE_DIGIT.PENDING and listing[LISTING.PLACE] or ""
+  return queue_of(state[LANE]) .. "\0" .. sort_key .. place .. id,
     parentage ~= 0 and parentage[PARENTAGE.IS_BLOCKING] and listings.blockers_prefix(
       parentage[PARENTAGE.BLOCKED_SEQUENCE]
     ) .. id

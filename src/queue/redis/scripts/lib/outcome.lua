@@ -14,7 +14,8 @@ local function close_outcome(entry)
   for _, id in ipairs(entry.outcome[OUTCOME.PROMOTED]) do
     local state = tasks[id]
     if state and state[STATUS] == PENDING and not is_listed[id] then
-      pending[#pending + 1], is_listed[id] = PROMOTION { ID = id, STATE = pack_state(state) }, true
+      state.packed = pack_state(state) -- for the flush, unless the task is touched again
+      pending[#pending + 1], is_listed[id] = PROMOTION { ID = id, STATE = state.packed }, true
     end
   end
   entry.outcome[OUTCOME.PROMOTED] = pending

@@ -20,10 +20,10 @@ local function remember_ids(ids, at_ms)
   for _, id in ipairs(ids) do
     -- A listed task comes from a transaction, whose session recognizes resends.
     if tasks[id][FINISHED_AT] + LIMIT.RESEND_WINDOW_MS > at_ms and not tasks[id].listing then
-      add(groups.of(RESEND_PREFIX .. string.sub(id, 1, LIMIT.ID_GROUP_LENGTH)), id)
+      add(groups[RESEND_PREFIX .. string.sub(id, 1, LIMIT.ID_GROUP_LENGTH)], id)
     end
   end
-  for _, key in ipairs(groups.keys) do
+  for _, key in ipairs(groups) do
     local earlier = task_of_key(key, at_ms) or ""
     if #earlier < MAX_ID_GROUP_BYTES then
       store_key(key, earlier .. table.concat(groups[key], " ") .. " ", at_ms, until_ms)
@@ -40,7 +40,7 @@ end
 local function remove_tasks(ids, entry)
   if entry and entry[ENTRY.VERSION] >= 5 then remember_ids(ids, entry[ENTRY.AT_MS]) end
   local key_prefixes = TASK_KEY_PREFIXES
-  local removes_variables = entry and redis.call("EXISTS", KEY.VARIABLES) == 1
+  local removes_variables = entry and (#ids == 1 or redis.call("EXISTS", KEY.VARIABLES) == 1)
   local has_notices = redis.call("EXISTS", KEY.NOTICED) == 1
   local task_keys, removes = { n = 0 }, argument_lists()
   for _, id in ipairs(ids) do
@@ -59,17 +59,17 @@ local function remove_tasks(ids, entry)
     for _, prefix in ipairs(key_prefixes) do
       add(task_keys, prefix .. id)
     end
-    if has_notices then add(removes.of(KEY.NOTICED), id) end
+    if has_notices then add(removes[KEY.NOTICED], id) end
     local keyed = keyed_index(options)
-    if options[OPTION.DEBOUNCE] then add(removes.of(KEY.DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY]), id) end
-    if keyed then add(removes.of(keyed), id) end
+    if options[OPTION.DEBOUNCE] then add(removes[KEY.DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY]], id) end
+    if keyed then add(removes[keyed], id) end
     local family = family_of(tasks[id])
-    if family and family[FAMILY.PARENT] ~= "" then add(removes.of(KEY.CHILDREN_OF .. family[FAMILY.PARENT]), id) end
+    if family and family[FAMILY.PARENT] ~= "" then add(removes[KEY.CHILDREN_OF .. family[FAMILY.PARENT]], id) end
     unindex(id)
   end
   if dump then save_images(ids) end
   call_in_chunks("UNLINK", nil, task_keys)
-  for _, key in ipairs(removes.keys) do
+  for _, key in ipairs(removes) do
     call_in_chunks("ZREM", key, removes[key])
   end
   -- Transactions remove one task at a time, and listed-ranges.lua reads the indexes for them.

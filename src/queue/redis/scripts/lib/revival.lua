@@ -6,8 +6,10 @@
 --- @uses family.lua: children, parentage, rollbacks
 --- @uses holders.lua: unique_key_holder
 --- @uses keys.lua: KEY
+--- @uses listed-keys.lua: listed_keys
 --- @uses options.lua: family_of, options_of, remove_from_wait_indexes, rollback_phase, set_family, set_options
 --- @uses options.lua: shared_options
+--- @uses state.lua: queue_of
 --- @defines key_conflict, key_holder, revive
 
 -- Clears a retried task's deadline and waits, and reacquires its unique or debounce key.
@@ -26,6 +28,8 @@ end
 
 -- The unfinished task that has this task's unique or debounce key, if any.
 local function key_holder(state)
+  local listed_key = listed_keys.key_of(state)
+  if listed_key then return unique_key_holder("\3" .. queue_of(state[LANE]) .. "\3" .. listed_key) end
   if state[OPTIONS] == "" then return nil end
   local options = options_of(state)
   if options[OPTION.DEBOUNCE] then return edits.newest_of(options[OPTION.DEBOUNCE][DEBOUNCE.KEY]) end

@@ -8,6 +8,7 @@
 --- @uses kept-keys.lua: store_key, task_of_key
 --- @uses keys.lua: KEY
 --- @uses ledger.lua: ledger
+--- @uses listed-keys.lua: listed_keys
 --- @uses options.lua: family_of, has_due_time, is_waiting, options_of, rollback_phase, shared_options
 --- @uses outcome.lua: mark_changed, report
 --- @uses state.lua: has_fence
@@ -74,8 +75,11 @@ local function submit(entry, command)
         DEFINITION = items[i + SUBMIT_ITEM.DEFINITION],
         OPTIONS = options,
       }
-      if unique ~= "" then redis.call("SET", KEY.UNIQUE .. unique, id) end
       if command[INNER_SUBMIT.ON_CREATED] then command[INNER_SUBMIT.ON_CREATED](tasks[id]) end
+      if unique ~= "" and not listed_keys.key_of(tasks[id]) then
+        redis.call("SET", KEY.UNIQUE .. unique, id)
+        listed_keys.has_no_others[unique] = nil
+      end
       local is_late, is_cancelled
       if unpacked and (unpacked[OPTION.FAMILY] or 0) ~= 0 then
         is_late, is_cancelled = children.join(entry, tasks[id])

@@ -6,13 +6,14 @@
 -- MessagePack follows the fields of a suspended or listed task: `state.suspension` (a SUSPENSION or false), and then
 -- `state.listing` (a LISTING) if it is listed.
 local function pack_state(state)
-  local packed = struct.pack(STATE_FORMAT, STATE_VALUES(state))
-  if state.listing then return packed .. cmsgpack.pack(state.suspension or false, state.listing) end
-  return state.suspension and packed .. cmsgpack.pack(state.suspension) or packed
+  local trailer = state.listing and cmsgpack.pack(state.suspension or false, state.listing)
+    or state.suspension and cmsgpack.pack(state.suspension)
+  -- Lua hashes every string that it creates, so appending the trailer afterwards would double the cost.
+  return struct.pack(STATE_WITH_TRAILER_FORMAT, STATE_VALUES(state), trailer or "")
 end
 
 local function unpack_state(value)
-  local state = { struct.unpack(STATE_FORMAT, value) }
+  local state = { STATE_SLOTS, struct.unpack(STATE_FORMAT, value) }
   local rest = state[STATE_FIELD_COUNT + 1] -- struct.unpack also returns where it stopped
   if rest <= #value then
     local suspension, listing = cmsgpack.unpack(string.sub(value, rest))

@@ -1,6 +1,7 @@
 -- Resolves the TASK_REF records of transactions and queries.
 --- @uses kept-keys.lua: variable_of
 --- @uses keys.lua: KEY, VARIABLE_MARK
+--- @uses listed-keys.lua: listed_keys
 --- @uses listing.lua: TASK_ID_LENGTH, listings
 --- @uses options.lua: is_finished, shared_options
 --- @uses state.lua: queue_of
@@ -24,16 +25,23 @@ function refs.variable_key(queue, id, key)
   return VARIABLE_MARK .. queue .. VARIABLE_MARK .. id .. VARIABLE_MARK .. key
 end
 
+-- Returns the task that holds the key, or else the newest one that has it.
 function refs.with_unique_key(queue, key)
+  local listed_id, listed = listed_keys.find(queue, key)
+  if listed and not is_finished(listed) then return listed_id end
   local scoped = "\3" .. queue .. "\3" .. key
+  if listed_keys.has_no_others[scoped] then return listed_id end
   local holder = redis.call("GET", KEY.UNIQUE .. scoped)
   if holder then
     if load_task(holder) and not is_finished(tasks[holder]) then return holder end
     if refs.flush then refs.flush() end -- this batch has finished it
   end
   for _, id in ipairs(redis.call("ZRANGE", KEY.KEYED .. "unique:" .. key, 0, LIMIT.KEYED_TASKS - 1, "REV")) do
-    if load_task(id) and shared_options[tasks[id][OPTIONS]][OPTION.UNIQUE_KEY] == scoped then return id end
+    if load_task(id) and shared_options[tasks[id][OPTIONS]][OPTION.UNIQUE_KEY] == scoped then
+      return listed and tonumber(listed[SEQUENCE]) > tonumber(tasks[id][SEQUENCE]) and listed_id or id
+    end
   end
+  return listed_id
 end
 
 -- Returns the ID and the state of the task, or nil. Also returns the variable of a link, even if its task is gone, and

@@ -8,6 +8,7 @@
 --- @uses family.lua: parentage
 --- @uses kept-keys.lua: MAX_REPORTED_REVISIONS, delete_key, revision_of_entry, store_key, task_of_key, variable_of
 --- @uses keys.lua: KEY
+--- @uses listed-keys.lua: listed_keys
 --- @uses listed-ranges.lua: ranges
 --- @uses listing.lua: TASK_ID_LENGTH, listings
 --- @uses options.lua: is_awaited, is_finished, is_held, is_waiting, options_of
@@ -18,6 +19,7 @@
 --- @uses revival.lua: key_conflict, revive
 --- @uses state.lua: has_fence, queue_of, result_of
 --- @uses task-refs.lua: refs
+--- @uses transaction-reads.lua: read_ahead
 --- @uses working-set.lua: load, load_task, tasks, touch
 
 local SESSION_PREFIX = "\6"
@@ -273,6 +275,7 @@ changes[CHANGE_KIND.SUBMIT] = function(item, keys_until_ms, is_numbered, externa
             PARK = 0,
             PARENTAGE = 0,
           }
+          if entry[ENTRY.VERSION] >= 8 then listed_keys.claim(id, state) end
         end
         if placement and placement[PLACEMENT.KIND] == PLACEMENT_KIND.FINISH then
           place_finished(id, state, placement[PLACEMENT.VALUE])
@@ -515,12 +518,7 @@ transitions[COMMAND_KIND.TRANSACT] = function(current_entry, command)
   end
   local is_repeated, results =
     packed ~= nil or (command[TRANSACT.SESSION] ~= "" and sequence <= session[SESSION.SETTLED_THROUGH]), {}
-  local ending_ids = {}
-  for _, transaction in ipairs(command[TRANSACT.TRANSACTIONS]) do
-    local id = transaction[TRANSACTION.ENDING] and transaction[TRANSACTION.ENDING][COMMAND.ITEMS][1 + FENCED_ITEM.ID]
-    if id and tasks[id] == nil then ending_ids[#ending_ids + 1] = id end
-  end
-  load(ending_ids)
+  read_ahead(command[TRANSACT.TRANSACTIONS])
   entry.is_requested = true
   for i, transaction in ipairs(command[TRANSACT.TRANSACTIONS]) do
     results[i] = apply_transaction(is_repeated, unpack(transaction))

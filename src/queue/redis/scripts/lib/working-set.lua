@@ -57,6 +57,7 @@ end
 local function touch(entry, id)
   local state = tasks[id]
   state[CHANGED] = entry[ENTRY.INDEX]
+  if state.packed then state.packed = nil end
   if state.suspension and state[STATUS] ~= SCHEDULED then state.suspension = nil end
   if state.listing then listings.update(entry, state) end
   if not is_changed[id] then
@@ -74,17 +75,13 @@ local function add(list, first, second)
   end
 end
 
--- Argument lists by key. Keys are kept in order of first use.
+-- Argument lists by key, which are created on first use. The array part has the keys, in that order.
+local creating_lists = {
+  __index = function(lists, key)
+    lists[key], lists[#lists + 1] = { n = 0 }, key
+    return lists[key]
+  end,
+}
 local function argument_lists()
-  local lists = { keys = {} }
-  function lists.of(key)
-    local list = lists[key]
-    if not list then
-      list = { n = 0 }
-      lists[key] = list
-      lists.keys[#lists.keys + 1] = key
-    end
-    return list
-  end
-  return lists
+  return setmetatable({}, creating_lists)
 end
