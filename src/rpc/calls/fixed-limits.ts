@@ -33,6 +33,8 @@ export const WATCH_RETRY_MS = 100;
  * hop.
  */
 export const LEADER_REFRESH_MS = 2_000;
+/** After this long without a call or a change of the members, a client refreshes only this often. */
+export const IDLE_REFRESH_MS = 10_000;
 /** Leader lookup interval while a streamed call awaits its response. */
 export const SLOW_CALL_MS = 750;
 /** Timeout of one leader lookup. */

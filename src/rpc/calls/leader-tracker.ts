@@ -6,6 +6,7 @@ import { tryPeer, stubOf } from "../transport/unary-client.js";
 import {
   CALL_ATTEMPT_TIMEOUT_MS,
   CONNECT_TIMEOUT_MS,
+  IDLE_REFRESH_MS,
   LEADER_LOOKUP_TIMEOUT_MS,
   LEADER_LOOKUP_PEERS,
   LEADER_REFRESH_MS,
@@ -30,6 +31,12 @@ export class LeaderTracker {
   #pendingLookup: Promise<void> | undefined;
   #lookedUpAtMs = -Infinity;
   #timer: NodeJS.Timeout | undefined;
+  /** The time between periodic lookups. Undefined before `start` and after `stop`. */
+  #intervalMs: number | undefined;
+  /** The periodic lookups since the last call, or the last change of `#lastView`. */
+  #quietLookups = 0;
+  /** The leader and the members at the last periodic lookup. */
+  #lastView = "";
 
   constructor(pool: ClientPool, peers: Peers) {
     this.#pool = pool;
@@ -38,14 +45,28 @@ export class LeaderTracker {
 
   /** Looks up the leader now, and periodically until `stop`. */
   start(): void {
-    // Do not keep an idle client's process alive.
-    this.#timer ??= setInterval(() => this.#refresh(), LEADER_REFRESH_MS).unref();
+    if (this.#timer === undefined) this.#refreshEvery(LEADER_REFRESH_MS);
     void this.lookUp();
   }
 
   /** Stops periodic lookups and keeps the cached state. */
   stop(): void {
     clearInterval(this.#timer);
+    this.#intervalMs = undefined;
+  }
+
+  /** Call it for each call, so that the leader is looked up at the full rate. */
+  markUsed(): void {
+    this.#quietLookups = 0;
+    if (this.#intervalMs === IDLE_REFRESH_MS) this.#refreshEvery(LEADER_REFRESH_MS);
+  }
+
+  #refreshEvery(intervalMs: number): void {
+    if (intervalMs === this.#intervalMs) return;
+    this.#intervalMs = intervalMs;
+    clearInterval(this.#timer);
+    // Do not keep an idle client's process alive.
+    this.#timer = setInterval(() => this.#refresh(), intervalMs).unref();
   }
 
   /** The mesh ID that a node last reported, if any. */
@@ -120,6 +141,12 @@ export class LeaderTracker {
   /** Queries only one node while a leader is known. Prefers the leader if it was unreachable. */
   #refresh(): void {
     const isLeaderLost = this.#address !== undefined && this.#peers.hasFailed(this.#address);
+    const view = [this.#address, ...[...this.#peers.byId().values()].sort()].join();
+    const isQuiet = this.#address !== undefined && !isLeaderLost && view === this.#lastView;
+    this.#lastView = view;
+    this.#quietLookups = isQuiet ? this.#quietLookups + 1 : 0;
+    const isIdle = this.#quietLookups * LEADER_REFRESH_MS >= IDLE_REFRESH_MS;
+    this.#refreshEvery(isIdle ? IDLE_REFRESH_MS : LEADER_REFRESH_MS);
     const address = isLeaderLost ? this.#address : this.#peers.roundRobin()[0];
     if (this.#address === undefined || address === undefined) void this.lookUp();
     else this.#queryNode(address).catch(() => this.lookUp());

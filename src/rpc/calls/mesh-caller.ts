@@ -165,6 +165,7 @@ export class MeshCaller {
    *   timeout. Throws the signal's reason on abort.
    */
   call<Request, Response>(operation: MeshOperation<Request, Response>): Promise<Response> {
+    this.#leaders.markUsed();
     const isSupported = this.#leaders.version >= MINIMUM_VERSION;
     return isSupported ? this.#send(operation) : this.#sendOnceSupported(operation);
   }

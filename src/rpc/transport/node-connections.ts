@@ -4,6 +4,7 @@ import { request } from "node:http";
 import type { Http2Session } from "node:http2";
 import type { Socket } from "node:net";
 import { type ChannelOptions, experimental } from "@grpc/grpc-js";
+import { SubchannelPool } from "@grpc/grpc-js/build/src/subchannel-pool.js";
 import { Http2SubchannelConnector } from "@grpc/grpc-js/build/src/transport.js";
 import { joinHostPort } from "../../contract/input/host-port.js";
 import { dial, dialPath } from "../../platform/network/dial.js";
@@ -16,6 +17,8 @@ export const NODE_CONNECTION = "taskmesh.node_connection";
 /** Enough for the handshakes on a link with a round trip of several seconds. gRPC then starts again. */
 const DIAL_TIMEOUT_MS = 20_000;
 const DEFAULT_PORT = 443;
+/** As in grpc-js. */
+const POOL_CLEANUP_MS = 10_000;
 
 type Connect = Http2SubchannelConnector["connect"];
 type Transport = Awaited<ReturnType<Connect>>;
@@ -34,6 +37,7 @@ type DnsResolverClass = Parameters<typeof experimental.registerResolver>[1];
 
 export function installNodeConnections(): void {
   leaveNamesUnresolved();
+  shareCleanupTimer();
   const { prototype } = Http2SubchannelConnector;
   const connect = Reflect.get(prototype, "connect");
   prototype.connect = function (address, secureConnector, options) {
@@ -41,6 +45,24 @@ export function installNodeConnections(): void {
       return connect.call(this, address, secureConnector, options);
     const { channelTarget } = this as unknown as ConnectorInternals;
     return connectToNode(channelTarget, address, secureConnector, options);
+  };
+}
+
+/** Each channel has its own pool of connections, and each pool would wake the process with its own timer. */
+function shareCleanupTimer(): void {
+  const pools = new Set<SubchannelPool>();
+  let timer: NodeJS.Timeout | undefined;
+  const cleanUp = (): void => {
+    for (const pool of pools) {
+      pool.unrefUnusedSubchannels();
+      const byTarget = Reflect.get(pool, "pool") as Record<string, readonly unknown[]>;
+      if (Object.values(byTarget).every(({ length }) => length === 0)) pools.delete(pool);
+    }
+    if (pools.size === 0) clearInterval(timer);
+  };
+  SubchannelPool.prototype.ensureCleanupTask = function () {
+    if (pools.size === 0) timer = setInterval(cleanUp, POOL_CLEANUP_MS).unref();
+    pools.add(this);
   };
 }
 

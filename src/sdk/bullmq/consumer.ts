@@ -3,6 +3,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import type { JobJson, WorkerOptions } from "bullmq";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import { UNSTARTED } from "../../contract/worker-protocol.js";
+import { repeatTogether, type StopRepeating } from "../../platform/timers/repeat.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { assignedJob, hasStoredState, readStoredState } from "./assigned-job.js";
@@ -49,7 +50,7 @@ export class Consumer implements Holder {
   readonly #metrics: Partial<Record<"completed" | "failed", MetricsRecorder>> = {};
   readonly #held = new Set<HeldJob>();
   readonly #prepared = new WeakMap<TaskAssignment, Promise<Prepared>>();
-  readonly #lockCheck: NodeJS.Timeout;
+  readonly #stopLockChecks: StopRepeating;
   #expired = new Set<HeldJob>();
   #stalledIds: string[] = [];
   #onStalled: (() => void) | undefined;
@@ -94,7 +95,7 @@ export class Consumer implements Holder {
       .then(() => queue.adoption.withAllJobs(() => Promise.resolve()))
       .catch(() => undefined);
     const everyMs = options.skipStalledCheck ? lockMs : Math.min(lockDuration, stalledInterval);
-    this.#lockCheck = setInterval(() => this.#checkLocks(), everyMs || MIN_LEASE_MS).unref();
+    this.#stopLockChecks = repeatTogether(() => this.#checkLocks(), everyMs || MIN_LEASE_MS);
   }
 
   runsOtherJob(job: HeldJob): boolean {
@@ -235,7 +236,7 @@ export class Consumer implements Holder {
 
   /** Active jobs stay locked until the lease expires, because their processors may still be running. */
   async close(): Promise<void> {
-    clearInterval(this.#lockCheck);
+    this.#stopLockChecks();
     this.interrupt();
     const active = [...this.#held];
     for (const held of active) this.forget(held);

@@ -3,7 +3,7 @@
 import { COUNTS_STALLS_LABEL } from "../../contract/jobs.js";
 import { MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
-import { startTimer } from "../../worker/attempts/real-time.js";
+import { monotonicMs, startTimer } from "../../worker/attempts/real-time.js";
 import { type Attempt, Lane, type LaneOptions } from "./lane.js";
 import type { NextTask } from "./outlook.js";
 import type { Session } from "./session.js";
@@ -12,6 +12,8 @@ import type { Session } from "./session.js";
 export const EXTRA_LANE_LABEL = "bullmq-extra-slots";
 /** A task that BullMQ does not pull within this time returns to its queue. */
 const UNCLAIMED_TIMEOUT_MS = 100;
+/** Longer waits for a task end at a multiple of this time, so that a process with many idle workers wakes once. */
+const WAIT_GRID_MS = 5_000;
 
 export class Intake {
   /** Resolves once the worker has attached to the leader or has been closed. */
@@ -108,7 +110,7 @@ export class Intake {
         this.#waiters.delete(done);
         resolve();
       };
-      const stopTimer = startTimer(timeoutMs, done);
+      const stopTimer = startTimer(onGrid(timeoutMs), done);
       this.#waiters.add(done);
       until?.then(done, done);
     });
@@ -158,4 +160,10 @@ export class Intake {
       else this.#watchUnclaimed();
     });
   }
+}
+
+function onGrid(timeoutMs: number): number {
+  if (timeoutMs < WAIT_GRID_MS) return timeoutMs;
+  const nowMs = monotonicMs();
+  return Math.round((nowMs + timeoutMs) / WAIT_GRID_MS) * WAIT_GRID_MS - nowMs;
 }

@@ -57,7 +57,7 @@ export async function createGrpcServer(options: GrpcServerOptions): Promise<Grpc
     "grpc.max_receive_message_length": MAX_MESSAGE_BYTES,
     "grpc.max_send_message_length": MAX_MESSAGE_BYTES,
     // Frees the resources of a peer that vanished without closing its connection.
-    "grpc.keepalive_time_ms": 10_000,
+    "grpc.keepalive_time_ms": 30_000,
     "grpc.keepalive_timeout_ms": PING_TIMEOUT_MS,
     // A channel between nodes carries long-lived streams alongside calls.
     "grpc.max_concurrent_streams": 10_000,

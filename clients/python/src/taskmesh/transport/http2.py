@@ -21,7 +21,7 @@ from .transfer_clock import TransferClock
 
 #: Why the calls of a connection failed, if its peer stopped responding.
 PING_TIMEOUT_MESSAGE = "the node did not respond to a ping"
-#: Silence is counted in ticks, so that a stall of this process counts as only one.
+#: The wait for a ping is counted in ticks, so that a stall of this process counts as only one.
 TICK_SECONDS = 0.5
 PING_TIMEOUT_TICKS = 4
 #: A peer that has recently been slow gets longer, because a new connection costs it a handshake.
@@ -65,12 +65,13 @@ class Http2Protocol(H2Protocol):
         self._on_accepted, self._on_rejected = on_accepted, on_rejected
         self._is_accepted = False
         self._clock, self._ping_after = clock, ping_after
-        self._silent_ticks = 0
-        #: The value of `_silent_ticks` when the unanswered ping was sent.
-        self._pinged_at: int | None = None
+        self._received_at = self._pinged_at = time.monotonic()
+        #: The ticks since the unanswered ping was sent.
+        self._ping_ticks: int | None = None
         self._allowed_ticks = 0.0
         #: How many streams had been opened when the peer last sent something.
         self._streams_at_last_receive = 0
+        #: Runs only while the connection is in use.
         self._ticker: asyncio.TimerHandle | None = None
 
     @property
@@ -79,19 +80,19 @@ class Http2Protocol(H2Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        self.processor = Processor(self, self._clock)
+        self.processor = Processor(self, self._clock, self._start_ticking)
         if self._ping_after is not None:
             self.connection.data_send_process = self.processor.request_ack  # type: ignore[method-assign]
-            self._schedule_tick(self._ping_after)
 
     def data_received(self, data: bytes) -> None:
         if not self._is_accepted and not data.startswith(TLS_ALERT):
             self._is_accepted = True
             self._on_accepted()
-        if self._pinged_at is not None:
-            ticks = TIMEOUT_PER_RESPONSE_TIME * (self._silent_ticks - self._pinged_at + 1)
+        if self._ping_ticks is not None:
+            ticks = TIMEOUT_PER_RESPONSE_TIME * (self._ping_ticks + 1)
             self._allowed_ticks = min(MAX_PING_TIMEOUT_TICKS, max(self._allowed_ticks, ticks))
-        self._silent_ticks, self._pinged_at = 0, None
+            self._schedule_tick(self._ping_after or 0)
+        self._received_at, self._ping_ticks = time.monotonic(), None
         self._streams_at_last_receive = self.connection.streams_started
         if not self.connection.is_closing():
             super().data_received(data)
@@ -116,38 +117,47 @@ class Http2Protocol(H2Protocol):
 
     @property
     def _has_timed_out(self) -> bool:
-        pinged_at, limit = self._pinged_at, max(PING_TIMEOUT_TICKS, self._allowed_ticks)
-        return pinged_at is not None and self._silent_ticks - pinged_at >= limit
+        ticks = self._ping_ticks
+        return ticks is not None and ticks >= max(PING_TIMEOUT_TICKS, self._allowed_ticks)
 
-    def _schedule_tick(self, ping_after: float) -> None:
-        self._ticker = asyncio.get_running_loop().call_later(TICK_SECONDS, self._tick, ping_after)
+    def _start_ticking(self) -> None:
+        if self._ticker is None and self._ping_after is not None:
+            self._schedule_tick(TICK_SECONDS)
 
-    def _tick(self, ping_after: float) -> None:
-        connection = self.connection
+    def _schedule_tick(self, seconds: float) -> None:
+        if self._ticker is not None:
+            self._ticker.cancel()
+        self._ticker = asyncio.get_running_loop().call_later(max(TICK_SECONDS, seconds), self._tick)
+
+    def _tick(self) -> None:
+        connection, now = self.connection, time.monotonic()
+        self._ticker = None
         if connection.is_closing():
             return
-        self._silent_ticks += 1
-        self._allowed_ticks *= DECAY_PER_TICK
-        is_in_use = (
-            bool(self.processor.streams)
-            or connection.streams_started > self._streams_at_last_receive
-        )
-        is_silent = self._silent_ticks * TICK_SECONDS >= ping_after
-        if self._has_timed_out:
-            self.abort()
-        elif self._pinged_at is None and is_in_use and is_silent:
-            self._pinged_at = self._silent_ticks
-            connection._connection.ping(bytes(8))
-            connection.flush()
-        self._schedule_tick(ping_after)
+        if self._ping_ticks is not None:
+            self._ping_ticks += 1
+            if self._has_timed_out:
+                self.abort()
+            else:
+                self._schedule_tick(TICK_SECONDS)
+        elif self.processor.streams or connection.streams_started > self._streams_at_last_receive:
+            remaining_seconds = self._received_at + (self._ping_after or 0) - now
+            if remaining_seconds <= 0:
+                self._allowed_ticks *= DECAY_PER_TICK ** ((now - self._pinged_at) / TICK_SECONDS)
+                self._pinged_at, self._ping_ticks = now, 0
+                connection._connection.ping(bytes(8))
+                connection.flush()
+            self._schedule_tick(remaining_seconds)
 
 
 class Processor(EventsProcessor):
     """Measures transfers, and lets calls finish after a graceful GOAWAY."""
 
-    def __init__(self, protocol: H2Protocol, clock: TransferClock) -> None:
+    def __init__(
+        self, protocol: H2Protocol, clock: TransferClock, on_stream: Callable[[], None]
+    ) -> None:
         super().__init__(protocol.handler, protocol.connection)
-        self._clock = clock
+        self._clock, self._on_stream = clock, on_stream
         self.is_draining = False
         self._downloads: WeakKeyDictionary[Stream, Download] = WeakKeyDictionary()
         #: When each unacknowledged SETTINGS frame was sent. None for grpclib's own first two.
@@ -190,6 +200,7 @@ class Processor(EventsProcessor):
 
     def register(self, stream: Stream) -> Callable[[], None]:
         release = super().register(stream)
+        self._on_stream()
         if self.is_draining:
             asyncio.get_running_loop().call_soon(reject, stream)
 
