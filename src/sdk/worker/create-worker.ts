@@ -2,6 +2,7 @@
 // thread talks to the mesh.
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { TaskTypes } from "../../contract/task-types/index.js";
+import { ConnectionThread } from "./connection-thread.js";
 import { wrapHandlers } from "./handlers.js";
 import {
   type Concurrency,
@@ -61,8 +62,9 @@ export function createWorker<Types extends TaskTypes = TaskTypes>(
   const resolved = resolveOptions(options);
   const lanesFor = (concurrency: Concurrency | undefined): readonly Lane[] =>
     lanesOf(concurrency, [...handlers.keys()], resolved.queues);
+  const thread = new ConnectionThread();
   const workers = lanesFor(options.concurrency).map(
-    (lane) => new LaneWorker(resolved, handlers, lane),
+    (lane) => new LaneWorker(resolved, handlers, lane, thread),
   );
   return new WorkerGroup(workers, lanesFor);
 }

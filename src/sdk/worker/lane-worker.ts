@@ -1,15 +1,21 @@
-// The worker of one concurrency limit, in the application's thread. It starts the connection thread, which talks
-// to the mesh, and replaces it if it fails.
-import { createRequire } from "node:module";
-import { MessageChannel, Worker as Thread } from "node:worker_threads";
+// The worker of one concurrency limit, in the application's thread. It joins the connection thread, which talks
+// to the mesh, and does so again if that fails.
+import { MessageChannel } from "node:worker_threads";
 import type { TaskHandler } from "../../worker/attempts/handler.js";
-import { requireWorkerRuntime, RUNTIME } from "../../worker/attempts/runtime.js";
+import { requireWorkerRuntime } from "../../worker/attempts/runtime.js";
 import { SharedCell } from "../../worker/protocol/shared-cell.js";
-import { serveClock } from "./clock-alignment.js";
+import type { ConnectionThread } from "./connection-thread.js";
 import { knownMembers, rememberMembers } from "../client/known-members.js";
 import { HandlerRunner } from "./handler-runner.js";
 import { laneKey, type ResolvedOptions } from "./worker-options.js";
-import type { Capacity, FromApplication, Lane, ThreadSettings, ToApplication } from "./messages.js";
+import type {
+  Capacity,
+  FromApplication,
+  Lane,
+  ThreadLane,
+  ThreadSettings,
+  ToApplication,
+} from "./messages.js";
 
 /** Delay before a failed thread is restarted. */
 const RESTART_DELAY_MS = 1_000;
@@ -17,39 +23,9 @@ const SIGNALS = ["SIGTERM", "SIGINT"] as const;
 /** How long a shutdown waits for aborted handlers to clean up. Their tasks are already returned. */
 const CLEANUP_TIMEOUT_MS = 2_000;
 
-/**
- * The thread starts from source text, because a bundled application has no file to start it from.
- * Modules are compiled on first use: most workers never need the Redis or HTTP clients.
- */
-const THREAD_LOADER = `
-const { dirname, join } = require("node:path").posix;
-const { compileFunction } = require("node:vm");
-const { modules } = require("node:worker_threads").workerData;
-const loaded = new Map();
-function load(file) {
-  if (!loaded.has(file)) {
-    const module = { exports: {} };
-    loaded.set(file, module);
-    const requireFrom = (id) => (id.startsWith(".") ? load(join(dirname(file), id)) : require(id));
-    const options = { filename: "taskmesh:" + file };
-    const { buffer, byteOffset, length } = modules[file];
-    const source = Buffer.from(buffer, byteOffset, length).toString("latin1");
-    const run = compileFunction(source, ["module", "exports", "require"], options);
-    run(module, module.exports, requireFrom);
-  }
-  return loaded.get(file).exports;
-}
-load("worker/thread/thread.cjs");
-`;
-
-/** ASCII source by file name. rolldown.sdk.config.ts generates it and makes this a static `require`. */
-function threadModules(): unknown {
-  return createRequire(import.meta.url)("../../../dist/sdk/worker/thread-modules.cjs");
-}
-
-/** One connection thread, and the runner of the attempts that it receives. */
+/** The lane in one connection thread, and the runner of the attempts that it receives. */
 interface MeshLink {
-  readonly thread: Thread;
+  readonly threadLane: ThreadLane;
   readonly runner: HandlerRunner;
   readonly send: (batch: readonly FromApplication[]) => void;
   readonly exited: Promise<void>;
@@ -58,6 +34,7 @@ interface MeshLink {
 export class LaneWorker {
   readonly #options: ResolvedOptions;
   readonly #handlers: ReadonlyMap<string, TaskHandler>;
+  readonly #thread: ConnectionThread;
   readonly key: string;
   #lane: Lane & Capacity;
   readonly #onSignal = (signal: NodeJS.Signals): void => void this.#stopOnSignal(signal);
@@ -71,10 +48,16 @@ export class LaneWorker {
   #stopped: Promise<void> | undefined;
   #restartTimer: NodeJS.Timeout | undefined;
 
-  constructor(options: ResolvedOptions, handlers: ReadonlyMap<string, TaskHandler>, lane: Lane) {
+  constructor(
+    options: ResolvedOptions,
+    handlers: ReadonlyMap<string, TaskHandler>,
+    lane: Lane,
+    thread: ConnectionThread,
+  ) {
     requireWorkerRuntime();
     this.#options = options;
     this.#handlers = handlers;
+    this.#thread = thread;
     this.key = laneKey(lane);
     this.#lane = { ...lane, isPaused: false };
   }
@@ -116,28 +99,13 @@ export class LaneWorker {
   }
 
   #open(): void {
-    try {
-      this.#link = this.#startThread();
-    } catch (error) {
-      this.#handleThreadFailure(error);
-    }
-  }
-
-  #startThread(): MeshLink {
     // Functions cannot be sent to a thread.
     const { middleware, log, ...shared } = this.#options;
     const cell = new SharedCell();
     const members = knownMembers(shared.place.nodes);
     const setting: ThreadSettings = { ...shared, ...this.#lane, members, cell: cell.buffer };
     const { port1: port, port2 } = new MessageChannel();
-    const clock = RUNTIME === "node" ? undefined : serveClock();
-    const thread = new Thread(THREAD_LOADER, {
-      eval: true,
-      workerData: { modules: threadModules(), setting, port: port2, clockPort: clock?.port2 },
-      transferList: clock === undefined ? [port2] : [port2, clock.port2],
-      // Do not inherit the application's Node.js options, such as loaders.
-      execArgv: [],
-    });
+    const threadLane = { setting, port: port2 };
     let hasExited = false;
     const send: MeshLink["send"] = (batch) => {
       if (!hasExited) port.postMessage(batch);
@@ -150,28 +118,25 @@ export class LaneWorker {
       cell,
       send,
     });
-    let failure: unknown;
-    thread.on("error", (error: unknown) => (failure = error));
     const exited = new Promise<void>((resolve) => {
-      thread.on("exit", (code) => {
+      this.#thread.join(threadLane, (cause) => {
         hasExited = true;
         this.#isAttached = false;
         port.close();
-        clock?.port1.close();
         cell.leaseUntilMs = 0;
         runner.abandon();
         resolve();
-        if (this.#stopped === undefined) this.#handleThreadFailure(failure ?? `exit code ${code}`);
+        if (this.#stopped === undefined) this.#handleThreadFailure(cause);
       });
     });
-    const link = { thread, runner, send, exited };
+    const link = { threadLane, runner, send, exited };
     port.on("message", (batch: readonly ToApplication[]) => {
       for (const message of batch) {
         if (message.kind === "said") log(message.line);
         else this.#handleMessage(link, message);
       }
     });
-    return link;
+    this.#link = link;
   }
 
   #handleMessage(link: MeshLink, message: Exclude<ToApplication, { kind: "said" }>): void {
@@ -191,7 +156,7 @@ export class LaneWorker {
         this.#abort(new Error(`the mesh rejected the worker: ${message.message}`));
         break;
       case "stopped":
-        void link.thread.terminate();
+        this.#thread.release(link.threadLane);
         break;
       default:
         link.runner.handleCommand(message);

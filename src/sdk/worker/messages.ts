@@ -1,4 +1,5 @@
 // Messages and settings shared by the application thread and the connection thread.
+import type { MessagePort } from "node:worker_threads";
 import type { AttemptCommand, AttemptEvent, Ping, Pong } from "../../worker/protocol/messages.js";
 import type { MeshAddress } from "../client/mesh-location.js";
 import type { Credentials } from "../client/credentials.js";
@@ -57,10 +58,23 @@ export interface WorkerSettings {
   readonly prefetch: boolean;
 }
 
-/** Initial settings of the connection thread. */
+/** Initial settings of a lane in the connection thread. */
 export interface ThreadSettings extends WorkerSettings, Lane, Capacity {
   /** See `knownMembers`. */
   readonly members?: readonly string[];
   /** Memory of a `SharedCell`. */
   readonly cell: SharedArrayBuffer;
+}
+
+export interface ThreadLane {
+  readonly setting: ThreadSettings;
+  /** The connection thread's end of the lane's messages. */
+  readonly port: MessagePort;
+}
+
+export interface ThreadData {
+  /** They have the same `WorkerSettings`. */
+  readonly lanes: readonly ThreadLane[];
+  /** Undefined if the threads share a clock. */
+  readonly clockPort: MessagePort | undefined;
 }

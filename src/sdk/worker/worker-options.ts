@@ -162,7 +162,7 @@ function writeWarning({ level, message, fields }: LogLine): void {
 // Each limit by type or by queue is a lane, which the leader sees as a separate worker with its own slots. The
 // leader therefore assigns no task that would wait in this process while others could run it.
 
-/** Each lane has its own thread and lease. */
+/** Each lane is a worker of the mesh, with its own lease. */
 const MAX_LANES = 16;
 const DEFAULT_CONCURRENCY = 10;
 
