@@ -5,7 +5,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from queue import SimpleQueue
+from queue import Empty, SimpleQueue
 
 import grpc
 from conftest import eventually
@@ -21,6 +21,7 @@ from taskmesh.gen.presence_service_pb2_grpc import (
 )
 
 LEASE_MS = 600_000
+SILENCE_SECONDS = 3
 
 
 class Node(PresenceServiceServicer):
@@ -37,6 +38,12 @@ class Node(PresenceServiceServicer):
         #: The task IDs in each message with reports.
         self.report_batches = []
         self.may_welcome = True
+        #: Granted to a steady worker, as in a large fleet.
+        self.idle_ms = self.reconnect_ms = None
+        #: The connection of each presence stream.
+        self.witnessed_peers = []
+        self.silent_streams = 0
+        self.progress = []
 
     def Work(self, requests, _):
         outbox = self.outbox = SimpleQueue()
@@ -50,6 +57,8 @@ class Node(PresenceServiceServicer):
                         lease = {"sequence": request.keepalive.sequence, "lease_ms": self.lease_ms}
                         time.sleep(self.delay_seconds)
                         lease |= {"recall_index": self.recall_index, "permit": self.permit}
+                        if request.keepalive.steady:
+                            lease |= {"idle_ms": self.idle_ms, "reconnect_ms": self.reconnect_ms}
                         late = self.in_flight if self.hello.draining else None
                         lease["has_tasks"] = late is not None and late not in self.reports
                         outbox.put(WorkResponse(lease=lease))
@@ -58,6 +67,7 @@ class Node(PresenceServiceServicer):
                         self.running = list(request.keepalive.permit.running_task_ids)
                         self.keepalives += 1
                         self.recalled_index = request.keepalive.recalled_index
+                    self.progress += [one.percent for one in request.progress.tasks]
                     if ids := [one.task_id for one in request.reports.reports]:
                         self.report_batches.append(ids)
                     self.reports |= {one.task_id: one for one in request.reports.reports}
@@ -69,11 +79,23 @@ class Node(PresenceServiceServicer):
         yield from iter(outbox.get, None)
 
     def Hold(self, requests, context):
-        for _ in requests:
-            if self.breaks_presence:
-                context.abort(grpc.StatusCode.UNAVAILABLE, "reset")
-            self.pings += 1
-            yield HoldResponse(vouches=True)
+        self.witnessed_peers.append(context.peer())
+        pings = SimpleQueue()
+
+        def read():
+            with suppress(grpc.RpcError):
+                for ping in requests:
+                    pings.put(ping)
+
+        threading.Thread(target=read, daemon=True).start()
+        # Like a real node, it ends a silent stream with status OK.
+        with suppress(Empty):
+            while pings.get(timeout=SILENCE_SECONDS):
+                if self.breaks_presence:
+                    context.abort(grpc.StatusCode.UNAVAILABLE, "reset")
+                self.pings += 1
+                yield HoldResponse(vouches=True)
+        self.silent_streams += 1
 
     def assign(self, id, type, timeout_ms=0, fence=1, prefetched=False, key=None, **data):
         task = {"task_id": id, "fence": fence, "type": type, "timeout_ms": timeout_ms}

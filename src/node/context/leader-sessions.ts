@@ -28,7 +28,7 @@ export interface LeaderSessionsOptions {
 /** A keepalive and the lease that it was granted. */
 interface Grant {
   readonly keepalive: WorkerKeepalive;
-  readonly lease: Pick<LeaseGrant, "leaseMs" | "idleMs" | "hasTasks" | "term" | "index">;
+  readonly lease: Omit<LeaseGrant, "sequence" | "recallIndex" | "permit">;
   readonly permitMs: number | undefined;
 }
 
@@ -104,12 +104,13 @@ export class LeaderSessions implements WorkerSessions {
     }
     const { term, lastIndex } = this.#options;
     const leaseMs = leader.grantLease(nodeId);
-    const idleMs = keepalive.idle === true ? leader.workers.allowIdle(nodeId) : undefined;
+    const { idleMs, reconnectMs } = leader.workers.setPace(nodeId, keepalive);
     const worker = leader.workers.get(nodeId);
     const hasTasks = (worker?.draining === true && worker.running > 0) || undefined;
     const lease = {
       leaseMs,
       idleMs,
+      reconnectMs,
       hasTasks,
       term: term(),
       index: lastIndex(),
@@ -130,9 +131,10 @@ export class LeaderSessions implements WorkerSessions {
     const { sequence, recalledIndex = 0 } = keepalive;
     const terms = this.#leader?.recall.permitTerms(session.nodeId, permitMs, recalledIndex);
     // Spreading two objects takes longer than the rest of a grant.
-    const { leaseMs, idleMs, hasTasks, term, index } = lease;
+    const { leaseMs, idleMs, reconnectMs, hasTasks, term, index } = lease;
     const { recallIndex, permit } = terms ?? {};
-    session.sendLease(sequence, { leaseMs, idleMs, hasTasks, term, index, recallIndex, permit });
+    const grant = { leaseMs, idleMs, reconnectMs, hasTasks, term, index, recallIndex, permit };
+    session.sendLease(sequence, grant);
   }
 
   /**

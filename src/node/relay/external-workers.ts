@@ -48,8 +48,9 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   readonly #workers = new Map<string, ExternalWorker>();
   /** Workers that have seen more of the log than this node has applied. */
   readonly #workersAhead = new Set<ExternalWorker>();
-  /** How many workers each stream has. */
-  readonly #streams = new Map<object | undefined, number>();
+  /** The number that identifies each stream to the leader, and how many workers it has. */
+  readonly #streams = new Map<object | undefined, { readonly number: number; workers: number }>();
+  #lastStreamNumber = 0;
   #hasAnnouncedSharing = false;
   #announcedAddresses = "";
   #isStopped = false;
@@ -83,7 +84,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     previous?.close(supersededError());
     const { machine, fetchDefinitions, keyring, link, logger } = this.#options;
     const leaseMs = hello.longLeaseMs === 0 ? this.#options.longLeaseMs : hello.longLeaseMs;
-    const worker = new ExternalWorker({
+    const worker: ExternalWorker = new ExternalWorker({
       ...{ id, connection, fetchDefinitions, keyring, link, logger },
       supportsSharing: this.#supportsSharing,
       maxResultBytes: () => maxValueBytesAt(machine.version.active),
@@ -95,6 +96,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
       toLeaderHello: (newest) => ({
         ...this.#toLeaderHello(id, hello.attachment, newest),
         leaseMs,
+        stream: this.#streams.get(worker.stream)?.number,
       }),
       welcome: () => this.#welcome(id, leaseMs),
       onClose: () => {
@@ -181,8 +183,9 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   }
 
   #countOnStream({ stream }: ExternalWorker, change: 1 | -1): void {
-    const count = (this.#streams.get(stream) ?? 0) + change;
-    if (count > 0) this.#streams.set(stream, count);
+    const record = this.#streams.get(stream) ?? { number: ++this.#lastStreamNumber, workers: 0 };
+    record.workers += change;
+    if (record.workers > 0) this.#streams.set(stream, record);
     else this.#streams.delete(stream);
   }
 

@@ -224,7 +224,7 @@ export class WorkerAgent {
       this.#onUnassigned.wake();
     const nowMs = machineMs();
     this.#permit.recordGrant(grant, nowMs - this.#lease.ageMs(), nowMs);
-    // An idle worker has no witnesses, so it must not start a task that could crash it.
+    // A worker that pauses its keepalives may have no witnesses, so it must not start a task that could crash it.
     this.executor.permit(idleMs === undefined ? this.#permit.expiresAtMs : 0);
     this.#options.onLease?.(this.#lease.remainingMs());
     if (!wasHeld) this.#staleThroughIndex = Math.max(this.#staleThroughIndex, index);
@@ -416,7 +416,8 @@ export class WorkerAgent {
       sequence,
       recalledIndex: this.#recalledIndex,
       permit: { permitMs: this.#permit.neededMs, runningTaskIds },
-      idle: this.#options.isIdle?.() === true || undefined,
+      // An ordered key waits for the keepalive that no longer lists its task.
+      ...(runningTaskIds.length === 0 && this.#options.paceRequest?.()),
     });
     return sequence;
   }
@@ -494,8 +495,8 @@ export interface WorkerAgentOptions extends DefinitionSources, Pick<TimedLeaseOp
   readonly isReportAwaited?: (() => boolean) | undefined;
   /** Whether the application has never seen an attempt. It is then handed back without a trace, whatever the reason. */
   readonly isUnstarted?: ((attempt: Pick<TaskReport, "taskId" | "fence">) => boolean) | undefined;
-  /** Whether to ask the leader for fewer keepalives. Default: no. */
-  readonly isIdle?: () => boolean;
+  /** Asks the leader for fewer keepalives. Default: it never does. */
+  readonly paceRequest?: () => Pick<WorkerKeepalive, "idle" | "steady"> | undefined;
   /** Calls `stalled()` immediately if the event loop has just stalled. */
   readonly checkForStall: () => void;
   /** Decrypts definitions. Default: they are assumed to be unencrypted. */

@@ -1,17 +1,8 @@
 // Keeps the presence streams of a worker, or of several that share them, open, each to a different node.
-import {
-  type ChannelCredentials,
-  credentials,
-  type Interceptor,
-  status,
-  type StatusObject,
-} from "@grpc/grpc-js";
-import {
-  type HoldRequest,
-  type HoldResponse,
-  PresenceServiceClient,
-} from "../../gen/mesh/v1/presence_service.js";
-import { NODE_CHANNEL_OPTIONS } from "../../rpc/transport/channel-options.js";
+//
+// While no worker needs a witness, the slots sleep: they send no pings, and do not reopen the streams that the nodes
+// then end with status OK. The witnesses see the same as for a frozen worker, so crash detection stays safe.
+import type { HoldRequest, HoldResponse } from "../../gen/mesh/v1/presence_service.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 import { Cover } from "./cover.js";
 import {
@@ -29,6 +20,8 @@ const MAX_URGENT_RETRY_MS = 50;
 /** Time allowed for the last ping to arrive before its stream is cancelled. */
 const LAST_PING_MS = 1_000;
 const COVER_CHECK_INTERVAL_MS = 50;
+/** A task waits at most this long for its witnesses, which it needs in case it crashes the process. */
+export const WITNESS_WAIT_MS = 200;
 /**
  * A load balancer may have picked a dead backend. The timeout doubles each time it expires, to allow for slow
  * links. An address that is known to be direct has none, because a second connection would reach the same busy node.
@@ -40,6 +33,8 @@ export type StreamEnd = "ok" | "broken" | "refused";
 
 export interface PresenceConnection {
   ping(request: HoldRequest): void;
+  /** Opens another stream on the connection, once this one has ended. */
+  reopen(listener: PresenceListener): PresenceConnection;
   close(): void;
 }
 
@@ -59,6 +54,8 @@ export interface PresenceStreamsOptions {
   readonly addresses: () => readonly string[];
   readonly dial: DialWitness;
   readonly monotonicMs: () => number;
+  /** Whether a worker has a task or expects one. Call `wake` once it becomes true. Default: always. */
+  readonly isNeeded?: () => boolean;
   /** Called when a stream is established for workers. From then on, their crash is detected. */
   readonly onEstablished?: (workerIds: readonly string[]) => void;
   /** Called repeatedly while the leader may declare the worker dead. */
@@ -69,9 +66,12 @@ interface Slot {
   readonly number: number;
   address: string | undefined;
   connection: PresenceConnection | undefined;
+  /** A connection whose stream the node has ended. The next stream to it needs no handshake. */
+  spare?: PresenceConnection | undefined;
   timer: NodeJS.Timeout | undefined;
-  /** Sends the next ping early. Undefined while a response is due. */
+  /** Sends the next ping early, or wakes the slot. Undefined while a response is due. */
   pingNow?: (() => void) | undefined;
+  isAsleep?: boolean;
   /** Consecutive streams that were never established, and those of them that timed out. */
   failures: number;
   timeouts: number;
@@ -94,6 +94,8 @@ export class PresenceStreams {
   /** Addresses at which a stream has been established, and whether a proxy was in between. */
   readonly #isProxiedByAddress = new Map<string, boolean>();
   #coverCheckTimer: NodeJS.Timeout | undefined;
+  /** The slots that have woken and are not established again yet. */
+  #waking: { readonly slots: Set<Slot>; readonly done: Promise<void>; finish(): void } | undefined;
   /** Each change replaces the array. */
   #workerIds: string[];
 
@@ -130,8 +132,55 @@ export class PresenceStreams {
     else this.stop();
   }
 
+  /**
+   * Wakes the slots. A witness reports the stream from before the sleep as present until a new one replaces it, so a
+   * task should wait for every witness that worked.
+   * @returns what it should wait for, unless the slots are awake
+   */
+  wake(): Promise<void> | undefined {
+    if (this.#slots.some(({ isAsleep }) => isAsleep === true))
+      this.#setWorkerIds([...this.#workerIds]);
+    return this.#waking?.done;
+  }
+
+  #awaitSlots(slots: readonly Slot[]): void {
+    if (slots.length === 0 || this.#waking !== undefined) return;
+    let resolve = (): void => undefined;
+    const done = new Promise<void>((onDone) => (resolve = onDone));
+    const finish = (): void => {
+      clearTimeout(timer);
+      this.#waking = undefined;
+      resolve();
+    };
+    const timer = setTimeout(finish, WITNESS_WAIT_MS);
+    this.#waking = { slots: new Set(slots), done, finish };
+  }
+
+  #stopAwaiting(slot: Slot): void {
+    if (this.#waking?.slots.delete(slot) === true && this.#waking.slots.size === 0)
+      this.#waking.finish();
+  }
+
+  /** Runs the slot's next action after a delay. If no worker needs a witness then, it waits for `wake`. */
+  #scheduleOrSleep(slot: Slot, delayMs: number, action: () => void): void {
+    const { isNeeded, monotonicMs } = this.#options;
+    const sleepIfUnneeded = (): boolean => {
+      slot.isAsleep = isNeeded?.() === false && !this.#cover.isExposed(monotonicMs());
+      if (slot.isAsleep) slot.pingNow = action;
+      return slot.isAsleep;
+    };
+    clearTimeout(slot.timer);
+    if (sleepIfUnneeded()) return;
+    schedule(slot, delayMs, () => {
+      if (!sleepIfUnneeded()) action();
+    });
+  }
+
   #setWorkerIds(workerIds: string[]): void {
     this.#workerIds = workerIds;
+    const hasWorked = ({ address, failures }: Slot): boolean =>
+      address !== undefined && failures === 0;
+    this.#awaitSlots(this.#slots.filter((slot) => slot.isAsleep === true && hasWorked(slot)));
     for (const slot of this.#slots) slot.pingNow?.();
   }
 
@@ -143,30 +192,39 @@ export class PresenceStreams {
 
   #open(slot: Slot): void {
     const { dial, monotonicMs, onEstablished } = this.#options;
-    const address = (slot.address = this.#nextAddress(slot));
+    const address = this.#nextAddress(slot);
+    if (address !== slot.address) slot.spare?.close();
+    const spare = address === slot.address ? slot.spare : undefined;
+    slot.address = address;
+    slot.spare = slot.pingNow = undefined;
     if (address === undefined) {
-      schedule(slot, MAX_RETRY_MS, () => this.#open(slot));
+      this.#stopAwaiting(slot);
+      this.#scheduleOrSleep(slot, MAX_RETRY_MS, () => this.#open(slot));
       return;
     }
     let isEstablished = false;
     let sentAtMs = 0;
     let sentIds = this.#workerIds;
     let establishedIds: readonly string[] = [];
-    const endStream = (endReason: StreamEnd): void => {
+    const endStream = (endReason: StreamEnd, keepsConnection = false): void => {
+      if (keepsConnection) slot.connection = undefined;
       close(slot);
+      if (keepsConnection) slot.spare = connection;
       this.#recordEnd(slot.number, address, isEstablished, endReason);
       if (!isEstablished) {
+        this.#stopAwaiting(slot);
         slot.failures += 1;
         slot.tried.add(address);
       }
       const maxMs = this.#cover.isReconnecting(monotonicMs()) ? MAX_URGENT_RETRY_MS : MAX_RETRY_MS;
       const waitMs = Math.min(maxMs, FIRST_RETRY_MS * (2 ** slot.failures - 1));
-      schedule(slot, waitMs, () => this.#open(slot));
+      this.#scheduleOrSleep(slot, waitMs, () => this.#open(slot));
     };
     const ping = (): void => {
       sentAtMs = monotonicMs();
       sentIds = this.#workerIds;
       slot.pingNow = undefined;
+      slot.isAsleep = false;
       connection.ping(this.#pingOf(slot, sentIds));
       // A close is not evidence of a crash before the second ping, or after a silence as long as `ATTESTATION_MS`.
       const timeoutMs =
@@ -178,14 +236,14 @@ export class PresenceStreams {
         endStream("ok");
       });
     };
-    const connection = dial(address, {
+    const listener: PresenceListener = {
       onResponse: ({ vouches: isAttested, proxied = false }) => {
         if (slot.connection !== connection) return;
         if (isAttested) this.#cover.recordAttestation(slot.number, sentAtMs);
         // A worker that was added needs two pings, as the first one did.
         if (establishedIds === this.#workerIds) {
           slot.pingNow = ping;
-          schedule(slot, PING_INTERVAL_MS, ping);
+          this.#scheduleOrSleep(slot, PING_INTERVAL_MS, ping);
           return;
         }
         isEstablished = true;
@@ -194,12 +252,15 @@ export class PresenceStreams {
         slot.failures = slot.timeouts = 0;
         slot.tried.clear();
         ping();
+        this.#stopAwaiting(slot);
         onEstablished?.(establishedIds);
       },
       onEnd: (endReason) => {
-        if (slot.connection === connection) endStream(endReason);
+        if (slot.connection === connection)
+          endStream(endReason, isEstablished && endReason === "ok");
       },
-    });
+    };
+    const connection = spare?.reopen(listener) ?? dial(address, listener);
     slot.connection = connection;
     ping();
   }
@@ -211,6 +272,8 @@ export class PresenceStreams {
     this.#cover.recordStreamEnd(slot, nowMs);
     if (wasEstablished && endReason !== "ok") {
       this.#cover.expose(address, isNode || isProxied ? LONG_GRACE : SHORT_GRACE, nowMs);
+      // Without cover, it would have to give up its lease.
+      void this.wake();
     } else if (endReason === "refused" && isNode && !isProxied) {
       // The witness is dead and its observations are lost. This lets the last surviving node keep its tasks.
       this.#cover.withdraw(address);
@@ -254,38 +317,9 @@ function schedule(slot: Slot, delayMs: number, action: () => void): void {
 }
 
 function close(slot: Slot): void {
-  const { connection } = slot;
+  const connection = slot.connection ?? slot.spare;
   clearTimeout(slot.timer);
-  slot.connection = slot.pingNow = undefined;
+  slot.connection = slot.spare = slot.pingNow = undefined;
+  slot.isAsleep = false;
   connection?.close();
-}
-
-export function grpcDialer(
-  channelCredentials: ChannelCredentials = credentials.createInsecure(),
-  interceptors: Interceptor[] = [],
-): DialWitness {
-  return (address, listener) => {
-    const client = new PresenceServiceClient(address, channelCredentials, {
-      ...NODE_CHANNEL_OPTIONS,
-      // An HTTP/2 ping timeout would close the connection to a node that is only silent.
-      "grpc.keepalive_time_ms": -1,
-      interceptors,
-    });
-    const stream = client.hold();
-    stream.on("data", (response: HoldResponse) => listener.onResponse(response));
-    stream.on("status", ({ code, details }: StatusObject) => {
-      if (code === status.OK) listener.onEnd("ok");
-      // gRPC keeps only the text of the system error.
-      else listener.onEnd(details.includes("ECONNREFUSED") ? "refused" : "broken");
-    });
-    // The status event that follows reports the error.
-    stream.on("error", () => undefined);
-    return {
-      ping: (request) => void stream.write(request),
-      close: () => {
-        stream.cancel();
-        client.close();
-      },
-    };
-  };
 }

@@ -77,6 +77,14 @@ export class HostedAttempts implements AttemptHost {
     if (this.cell === undefined) await new Promise<void>((done) => this.#onRecalled.push(done));
   }
 
+  /** Whether the handlers of all these attempts are running. */
+  runsAll(attempts: readonly { readonly taskId: string; readonly fence: number }[]): boolean {
+    const fences = new Map<string, number>();
+    for (const [number, { assignment }] of this.open)
+      if (!this.#mayBeWaiting(number)) fences.set(assignment.taskId, assignment.fence);
+    return attempts.every(({ taskId, fence }) => fences.get(taskId) === fence);
+  }
+
   #mayBeWaiting(number: AttemptNumber): boolean {
     return number > (this.cell?.startedThrough ?? 0);
   }

@@ -38,45 +38,52 @@ function unsafeVerdicts({ verdicts, aborts }: SimulatedPresence): number[] {
 }
 
 test.for([
-  ["worker", undefined],
-  ["node", "n1"],
-] as const)("a live %s has always aborted before the leader declares it dead", async ([, id]) => {
-  const step = fc.record({
-    fault: fc.constantFrom(
-      ...(Object.keys(FAULTS) as (keyof typeof FAULTS)[]),
-      "lockOut",
-      "repair",
-    ),
-    nodes: fc.subarray([0, 1, 2, 3], { minLength: 1 }),
-    elects: fc.boolean(),
-    waitMs: fc.oneof(fc.nat(1_500), fc.nat(1_500), fc.nat(11_000)),
-  });
-  const delays = fc.array(fc.nat(100), { minLength: 1, maxLength: 4 });
-  let runsWithVerdict = 0;
-  await fc.assert(
-    fc.asyncProperty(
-      delays,
-      fc.subarray([0, 1, 2, 3]),
-      fc.array(step, { minLength: 4, maxLength: 14 }),
-      async (delaysMs, proxied, steps) => {
-        const mesh = await startSimulation(delaysMs, id, (node, at) => {
-          node.isProxied = node.hasSidecar = proxied.includes(at);
-        });
-        for (const { fault, nodes, elects, waitMs } of steps) {
-          mesh.nodes
-            .filter((node, at) => nodes.includes(at) && node.id !== id)
-            .forEach(FAULTS[fault]);
-          if (elects) mesh.elect();
-          await advance(waitMs);
-        }
-        if (mesh.verdicts.length > 0) runsWithVerdict += 1;
-        expect(unsafeVerdicts(mesh)).toEqual([]);
-      },
-    ),
-    { seed: Number(process.env["SEED"] ?? 1), numRuns: Number(process.env["RUNS"] ?? 300) },
-  );
-  expect(runsWithVerdict).toBeGreaterThan(20);
-});
+  ["worker", undefined, false],
+  ["worker that sleeps at times", undefined, true],
+  ["node", "n1", false],
+] as const)(
+  "a live %s has always aborted before the leader declares it dead",
+  async ([, id, maySleep]) => {
+    const step = fc.record({
+      fault: fc.constantFrom(
+        ...(Object.keys(FAULTS) as (keyof typeof FAULTS)[]),
+        "lockOut",
+        "repair",
+      ),
+      nodes: fc.subarray([0, 1, 2, 3], { minLength: 1 }),
+      elects: fc.boolean(),
+      sleeps: maySleep ? fc.boolean() : fc.constant(false),
+      waitMs: fc.oneof(fc.nat(1_500), fc.nat(1_500), fc.nat(11_000)),
+    });
+    const delays = fc.array(fc.nat(100), { minLength: 1, maxLength: 4 });
+    let runsWithVerdict = 0;
+    await fc.assert(
+      fc.asyncProperty(
+        delays,
+        fc.subarray([0, 1, 2, 3]),
+        fc.array(step, { minLength: 4, maxLength: 14 }),
+        async (delaysMs, proxied, steps) => {
+          const mesh = await startSimulation(delaysMs, id, (node, at) => {
+            node.isProxied = node.hasSidecar = proxied.includes(at);
+          });
+          for (const { fault, nodes, elects, sleeps, waitMs } of steps) {
+            mesh.nodes
+              .filter((node, at) => nodes.includes(at) && node.id !== id)
+              .forEach(FAULTS[fault]);
+            if (elects) mesh.elect();
+            mesh.isAwake = !sleeps;
+            if (!sleeps) void mesh.worker.wake();
+            await advance(waitMs);
+          }
+          if (mesh.verdicts.length > 0) runsWithVerdict += 1;
+          expect(unsafeVerdicts(mesh)).toEqual([]);
+        },
+      ),
+      { seed: Number(process.env["SEED"] ?? 1), numRuns: Number(process.env["RUNS"] ?? 300) },
+    );
+    expect(runsWithVerdict).toBeGreaterThan(20);
+  },
+);
 
 test("a close that is noticed late causes no verdict before the worker aborts", async () => {
   const mesh = await startSimulation([1, 1]);
@@ -295,6 +302,66 @@ test("the last surviving node keeps its tasks", async () => {
   await advance(20_000);
 
   expect(mesh.aborts).toEqual([]);
+});
+
+describe("a worker that sleeps", () => {
+  async function sleepFor(ms: number) {
+    const mesh = await startSimulation([1, 5, 50]);
+    mesh.isAwake = false;
+    await advance(ms);
+    return mesh;
+  }
+
+  /** Returns the time until its first task may start. */
+  async function wake(mesh: SimulatedPresence): Promise<number> {
+    mesh.isAwake = true;
+    let waiting = mesh.worker.wake()?.then(() => (waiting = undefined));
+    const startMs = Date.now();
+    for (let ms = 0; ms < 1_000; ms += 1) if (waiting !== undefined) await advance(1);
+    return Date.now() - startMs;
+  }
+
+  test("sends no pings, has no timers, and wakes without a handshake", async () => {
+    const mesh = await sleepFor(5_000);
+    const pings = mesh.nodes.map((node) => node.pings);
+    await advance(60_000);
+    expect(mesh.nodes.map((node) => node.pings)).toEqual(pings);
+    // The crash detector's timer remains.
+    await vi.waitFor(() => expect(vi.getTimerCount()).toBe(1), { interval: 1 });
+
+    expect(await wake(mesh)).toBe(100);
+    expect(mesh.nodes.map((node) => node.handshakes)).toEqual([1, 1, 1]);
+    expect([mesh.aborts, mesh.verdicts]).toEqual([[], []]);
+  });
+
+  test("is found dead within 1.4 s if its first task crashes it, however long it slept", async () => {
+    for (let sleptMs = 1_000; sleptMs < 12_000; sleptMs += 130) {
+      const mesh = await sleepFor(sleptMs);
+      await wake(mesh);
+      mesh.worker.stop();
+      await advance(1_400);
+
+      expect(mesh.verdicts, `after ${sleptMs} ms`).not.toEqual([]);
+    }
+  });
+
+  test.for([
+    ["kill", 100],
+    ["blackhole", 200],
+  ] as const)("waits for its witnesses after a %s of one for %i ms", async ([fault, ms]) => {
+    const mesh = await sleepFor(5_000);
+    FAULTS[fault](mesh.node("n1"));
+
+    expect(await wake(mesh)).toBe(ms);
+  });
+
+  test("keeps its lease if a witness dies before it has ended its stream", async () => {
+    const mesh = await sleepFor(2_000);
+    FAULTS.kill(mesh.node("n1"));
+    await advance(20_000);
+
+    expect([mesh.aborts, mesh.verdicts]).toEqual([[], []]);
+  });
 });
 
 describe("behind one balanced address", () => {

@@ -12,7 +12,8 @@ import { RunningAttempts } from "../../../src/queue/leader/supervisor/running-at
 import { AssignmentTable } from "../../../src/queue/state/assignment-table.js";
 import { NodeStream, type StreamMember } from "../../../src/sdk/worker/thread/node-stream.js";
 import { WorkerGroup } from "../../../src/sdk/worker/thread/worker-group.js";
-import * as presence from "../../../src/worker/presence/presence-streams.js";
+import * as dialer from "../../../src/worker/presence/grpc-dialer.js";
+import type { DialWitness } from "../../../src/worker/presence/presence-streams.js";
 import { HEALTHY_MS } from "../../../src/worker/presence/timing.js";
 import { runningTask } from "../../support/queue-fixtures.js";
 
@@ -36,19 +37,22 @@ let released: Set<string>;
 class WorkerProcess {
   readonly established = new Set<string>();
   readonly aborted = new Set<string>();
+  readonly asleep = new Set<string>();
+  pings = 0;
   readonly #group = new WorkerGroup({} as never);
   readonly #members = new Map<string, StreamMember>();
   readonly #resets: (() => void)[] = [];
   #isConnected = true;
 
   start(...workerIds: string[]): this {
-    vi.spyOn(presence, "grpcDialer").mockReturnValue(this.#dial);
+    vi.spyOn(dialer, "grpcDialer").mockReturnValue(this.#dial);
     for (const workerId of workerIds) {
       const member = {} as StreamMember;
       this.#members.set(workerId, member);
       this.#group.add(member);
       this.#group.startWitnessing(member, {
         workerId,
+        isNeeded: () => !this.asleep.has(workerId),
         onEstablished: () => this.established.add(workerId),
         onUncovered: () => this.aborted.add(workerId),
       });
@@ -70,7 +74,7 @@ class WorkerProcess {
     this.resetStreams();
   }
 
-  readonly #dial: presence.DialWitness = (address, listener) => {
+  readonly #dial: DialWitness = (address, listener) => {
     const call = serverCall({
       write: (response: HoldResponse) => send(() => listener.onResponse(response)),
       end: () => send(() => listener.onEnd("ok")),
@@ -83,7 +87,14 @@ class WorkerProcess {
     this.#resets.push(close);
     if (this.#isConnected) services.get(address)?.["hold"]?.(call);
     else close();
-    return { ping: (ping) => send(() => call.emit("data", ping)), close };
+    return {
+      ping: (ping) => {
+        this.pings += 1;
+        send(() => call.emit("data", ping));
+      },
+      reopen: (next) => this.#dial(address, next),
+      close,
+    };
   };
 }
 
@@ -191,4 +202,20 @@ test.for(WORKERS)("only %s keeps its tasks if it leaves before a crash", async (
   await advance(DETECTION_MS);
 
   expect([...released]).toEqual(tasksOf(...WORKERS.filter((other) => other !== id)));
+});
+
+test("the streams sleep only once no worker needs them", async () => {
+  const process = new WorkerProcess().start(...WORKERS);
+  const pingsInTenSeconds = async () => {
+    await advance(1_500);
+    process.pings = 0;
+    await advance(10_020);
+    return process.pings;
+  };
+  for (const id of WORKERS.slice(1)) process.asleep.add(id);
+  expect(await pingsInTenSeconds()).toBe(10 * NODES.length);
+
+  for (const id of WORKERS) process.asleep.add(id);
+  expect(await pingsInTenSeconds()).toBe(0);
+  expect([...process.aborted, ...released]).toEqual([]);
 });

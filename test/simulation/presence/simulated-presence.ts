@@ -5,6 +5,8 @@ import type { HoldRequest } from "../../../src/gen/mesh/v1/presence_service.js";
 import { CrashDetector } from "../../../src/node/presence/crash-detector.js";
 import {
   type DialWitness,
+  type PresenceConnection,
+  type PresenceListener,
   PresenceStreams,
 } from "../../../src/worker/presence/presence-streams.js";
 import { HEALTHY_MS, WITNESS_CONTACT_MS } from "../../../src/worker/presence/timing.js";
@@ -29,6 +31,8 @@ export class SimulatedNode {
   closeLagMs = 0;
   /** Inquiries wait until this time. */
   stalledUntilMs = 0;
+  handshakes = 0;
+  pings = 0;
   readonly #streams = new Set<(isOk: boolean) => void>();
   #delayedDeliveries: (() => void)[] | undefined;
 
@@ -68,7 +72,13 @@ export class SimulatedNode {
   }
 
   readonly dial: DialWitness = (_, listener) => {
-    if (this.isFirewalled) return { ping: () => undefined, close: () => undefined };
+    this.handshakes += 1;
+    return this.#hold(listener);
+  };
+
+  #hold(listener: PresenceListener): PresenceConnection {
+    const reopen = (next: PresenceListener) => this.#hold(next);
+    if (this.isFirewalled) return { ping: () => undefined, reopen, close: () => undefined };
     const { isProxied } = this;
     const isRejected = this.witness === undefined && !this.hasSidecar;
     let lastPing: HoldRequest | undefined;
@@ -88,15 +98,17 @@ export class SimulatedNode {
         this.#send(() => {
           if (!this.#streams.has(closeStream)) return;
           lastPing = ping;
+          this.pings += 1;
           this.witness?.onPing(ping, closeStream, isProxied);
           clearTimeout(silenceTimer);
           silenceTimer = setTimeout(() => closeStream(true), HEALTHY_MS);
           const vouches = this.silentForMs < WITNESS_CONTACT_MS;
           this.#send(() => listener.onResponse({ vouches, proxied: isProxied }));
         }),
+      reopen,
       close: () => this.#send(() => closeStream(false)),
     };
-  };
+  }
 
   async inquire(workerId: string, timeoutMs: number): Promise<InquiryResult> {
     const waitForTransit = (ms = this.delayMs) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -124,6 +136,8 @@ export class SimulatedPresence {
   readonly aborts: number[] = [];
   readonly verdicts: number[] = [];
   lastGrantMs = -Infinity;
+  /** Whether the worker needs its witnesses. */
+  isAwake = true;
   #detector: CrashDetector | undefined;
 
   constructor(
@@ -138,6 +152,7 @@ export class SimulatedPresence {
       addresses: () => this.nodes.map(({ id }) => id).filter((id) => id !== workerId),
       dial: (address, listener) => this.node(address).dial(address, listener),
       monotonicMs: now,
+      isNeeded: () => this.isAwake,
       onUncovered: () => this.aborts.push(now()),
     });
     this.elect();

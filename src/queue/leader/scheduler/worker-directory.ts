@@ -12,17 +12,19 @@ import {
 } from "../../balancing/policy.js";
 import type { QueuedRequirements } from "../../balancing/offer-pool.js";
 import { NodeServiceTimes, ServiceTimes } from "../../balancing/service-times.js";
-import type { TaskReport, WorkerHello } from "../../../gen/mesh/v1/worker_service.js";
+import type {
+  TaskReport,
+  WorkerHello,
+  WorkerKeepalive,
+} from "../../../gen/mesh/v1/worker_service.js";
 import type { NodeAvailability } from "../../why/node-reasons.js";
 import type { Loss } from "../../task/attempt-ending.js";
+import { FleetPace, type Pace } from "./fleet-pace.js";
 
 /** The leader waits this fraction longer than a lease, to allow for clock drift. */
 export const LEASE_MARGIN = 0.25;
 /** A worker with a long lease gets no new tasks after this long without a keepalive. */
 const OVERDUE_MS = 1_000;
-/** An idle worker may pause its keepalives for this share of its lease, up to the maximum. */
-const IDLE_LEASE_SHARE = 0.25;
-const MAX_IDLE_MS = 5_000;
 
 /** For attempts shorter than this, a node's throughput depends mainly on how fast its slots are refilled. */
 const SHORT_ATTEMPT_MS = 50;
@@ -55,8 +57,10 @@ export interface AttachedWorker extends Candidate {
   reachability: Reachability;
   /** The leader's monotonic time at the latest lease grant or attach. */
   lastGrantMs: number;
-  /** While it is idle, when its next keepalive is due. */
+  /** While it pauses its keepalives, when the next one is due. */
   idleUntilMs?: number | undefined;
+  /** Whether it was assigned a task since its latest grant, which makes its next keepalive due. */
+  hasNewTasks?: boolean;
   /** Whether it starts every task under a permit. Undefined before its first lease in this term. */
   needsPermit?: boolean;
   /** When all its permits have certainly expired, on the same clock. */
@@ -79,6 +83,7 @@ export class WorkerDirectory {
   readonly #drains: Pick<DrainTable, "isDrained">;
   readonly #workers = new Map<string, AttachedWorker>();
   readonly #serviceTimes = new ServiceTimes();
+  readonly #pace = new FleetPace();
 
   /**
    * All times are monotonic, so that a wall clock jump cannot expire a lease.
@@ -109,6 +114,7 @@ export class WorkerDirectory {
 
   /** @param running the number of the node's tasks in the assignment table */
   attach(hello: WorkerHello, running: number, nowMs: number): AttachedWorker {
+    this.#pace.attach(hello);
     const existing = this.#workers.get(hello.nodeId);
     const attachment = {
       hello,
@@ -161,6 +167,7 @@ export class WorkerDirectory {
   }
 
   detach(id: string): void {
+    this.#pace.detach(id);
     const worker = this.#workers.get(id);
     if (worker !== undefined) worker.connected = false;
   }
@@ -170,6 +177,7 @@ export class WorkerDirectory {
     if (worker === undefined) return;
     worker.lastGrantMs = nowMs;
     worker.idleUntilMs = undefined;
+    worker.hasNewTasks = false;
     worker.leased = true;
     worker.leaseMs = leaseMs;
     worker.overdue = false;
@@ -178,13 +186,13 @@ export class WorkerDirectory {
     worker.reachability = "direct";
   }
 
-  /** Returns how long the worker may wait after its latest grant. Undefined if it has tasks. */
-  allowIdle(id: string): number | undefined {
+  /** Decides how long the worker may wait after its latest grant, which responds to `keepalive`. */
+  setPace(id: string, keepalive: Pick<WorkerKeepalive, "idle" | "steady">): Pace {
     const worker = this.#workers.get(id);
-    if (worker === undefined || worker.running > 0) return undefined;
-    const idleMs = Math.min(MAX_IDLE_MS, Math.ceil(worker.leaseMs * IDLE_LEASE_SHARE));
-    worker.idleUntilMs = worker.lastGrantMs + idleMs;
-    return idleMs;
+    if (worker === undefined) return {};
+    const pace = this.#pace.paceOf(worker, keepalive);
+    if (pace.idleMs !== undefined) worker.idleUntilMs = worker.lastGrantMs + pace.idleMs;
+    return pace;
   }
 
   /** Records a probe result. A node that only peers can reach gets no work from this leader. */
@@ -206,7 +214,7 @@ export class WorkerDirectory {
   markSilent(nowMs: number, slackMs = 0): void {
     for (const worker of this.#workers.values()) {
       const hasExpired = this.isLost(worker.id, nowMs, worker.leaseMs);
-      if (worker.idleUntilMs !== undefined && (worker.running > 0 || !worker.connected))
+      if (worker.idleUntilMs !== undefined && (worker.hasNewTasks === true || !worker.connected))
         worker.idleUntilMs = Math.min(worker.idleUntilMs, nowMs);
       const waitedMs = nowMs - (worker.idleUntilMs ?? worker.lastGrantMs);
       const isLate = worker.hello.leaseMs !== undefined && waitedMs > OVERDUE_MS + slackMs;
@@ -253,6 +261,8 @@ export class WorkerDirectory {
     for (const worker of this.#workers.values()) {
       const { queues } = worker.hello;
       if ((queues.length > 0 && !queues.some(hasTasks)) || !this.acceptsWork(worker)) continue;
+      // Without a fresh permit, it would return a prefetched task.
+      if (creditOf !== undefined && worker.idleUntilMs !== undefined) continue;
       const credit = creditOf?.(worker);
       if (credit === 0) continue;
       const capacity = worker.hello.concurrency + (credit ?? 0);
@@ -333,7 +343,9 @@ export class WorkerDirectory {
     const worker = this.#workers.get(id);
     if (worker === undefined) return;
     worker.running += delta;
-    if (delta > 0) worker.recentAssignments += 1;
+    if (delta < 0) return;
+    worker.recentAssignments += 1;
+    worker.hasNewTasks = true;
   }
 
   /** Removes from every node the example types that an application has taken over. */

@@ -12,7 +12,7 @@ import {
   type TaskAssignments,
   type WorkerWelcome,
 } from "../../../gen/mesh/v1/external_worker_service.js";
-import type { LeaseGrant } from "../../../gen/mesh/v1/worker_service.js";
+import type { LeaseGrant, WorkerKeepalive } from "../../../gen/mesh/v1/worker_service.js";
 import { MeshClient } from "../../../rpc/calls/mesh-client.js";
 import type { NodeDirectory } from "../../../rpc/calls/peers.js";
 import { VERSION } from "../../../platform/config/version.js";
@@ -21,6 +21,7 @@ import { WorkerAgent, type LeaderChannel } from "../../../worker/agent/worker-ag
 import type { TaskAssignment } from "../../../worker/attempts/executor/attempt.js";
 import type { FailedResult } from "../../../worker/attempts/executor/executor.js";
 import { machineMs } from "../../../worker/attempts/builtins.js";
+import { WITNESS_WAIT_MS } from "../../../worker/presence/presence-streams.js";
 import { SharedCell } from "../../../worker/protocol/shared-cell.js";
 import { repeatTogether } from "../../../platform/timers/repeat.js";
 import {
@@ -37,10 +38,8 @@ import { describeFailure } from "../../../worker/attempts/outcome.js";
 
 /** Time allowed for the last stream to close cleanly. */
 const CLOSE_GRACE_MS = 50;
-/** The first lease waits this long for a witness, because the first task may crash the process. */
-const FIRST_WITNESS_WAIT_MS = 200;
-/** A worker may become idle once it has had no task for this long. */
-const IDLE_AFTER_MS = 5_000;
+/** A worker keeps its permit fresh for this long after a task has arrived, because another may follow. */
+const STEADY_AFTER_MS = 1_000;
 const REPORTED_STALL_MS = 1_000;
 const STUCK_LOG_INTERVAL_MS = 60_000;
 const STDERR_FD = 2;
@@ -67,8 +66,8 @@ export interface MeshWorkerOptions {
    */
   readonly outlivesWitnesses?: boolean;
   /**
-   * Whether to close the presence streams and send fewer keepalives while there are no tasks. The next task then
-   * waits for a new witness and a permit. It applies only while the streams are not shared. Default: no.
+   * Whether to slow down while there are no tasks, however small the fleet is. It applies only while the streams are
+   * not shared. Default: no.
    */
   readonly mayIdle?: () => boolean;
 }
@@ -94,8 +93,13 @@ export class MeshWorker {
   #witnessedId: string | undefined;
   #witnessReady = Promise.resolve();
   #hasLeftWitnesses = false;
-  #isIdle = false;
-  /** When its tasks or its capacity last changed. */
+  /** The leader has slowed its keepalives, so it has no permit. */
+  #isResting = false;
+  /** It rests and has no tasks, so it needs no witnesses and does not check for stalls. */
+  #isAsleep = false;
+  /** Set while the witnesses are waking. */
+  #witnessesAwake: Promise<void> | undefined;
+  /** When it last got a task, or its capacity changed. */
   #activeAtMs = performance.now();
   #channel: LeaderChannel | undefined;
   /** Fixed by the first welcome that includes it, because nodes may have different defaults. */
@@ -125,7 +129,6 @@ export class MeshWorker {
         switch (message.$case) {
           case "lease":
             this.#handleLease(message.value);
-            this.#reportAttached();
             break;
           case "assignments": {
             this.#markActive();
@@ -136,7 +139,6 @@ export class MeshWorker {
             break;
           }
           case "endings": {
-            this.#markActive();
             const { index, attempts } = message.value;
             this.#agent?.entryApplied({ index, changes: this.#tasks.recordEnded(index, attempts) });
             options.onAttemptsEnded?.(attempts);
@@ -188,7 +190,9 @@ export class MeshWorker {
     // The attempts of a worker that has announced its shutdown would not count as lost.
     if (abandoned.length === 0) this.#draining = true;
     else this.#leaveWitnesses();
+    this.#group.streamOf(this.#member)?.reconnectNow();
     this.#resendHello();
+    this.#markActive();
     this.#options.application.returnPrefetched();
     const index = this.#tasks.seenIndex;
     const endings = abandoned.map((one) => ({ ...one, cause: AttemptEndingCause.RELEASED }));
@@ -278,7 +282,7 @@ export class MeshWorker {
     this.#announceAvailability();
     const agent = (this.#agent ??= this.#createAgent(leaseMs));
     if (fastTakeover && this.#options.setting.fastTakeover) this.#witnessedId = workerId;
-    this.#findWitnesses(agent.leaseRemainingMs === undefined ? FIRST_WITNESS_WAIT_MS : 0);
+    this.#findWitnesses(agent.leaseRemainingMs === undefined ? WITNESS_WAIT_MS : 0);
     this.#channel = channel;
     this.#pendingWelcome = welcome;
     void this.#witnessReady.then(() => {
@@ -286,39 +290,58 @@ export class MeshWorker {
     });
   }
 
-  get #wantsToIdle(): boolean {
-    if (this.#group.isShared(this.#member)) return false;
-    const isUnused = this.#tasks.size === 0 && performance.now() - this.#activeAtMs > IDLE_AFTER_MS;
-    return isUnused && this.#options.mayIdle?.() === true;
+  /** Undefined while the worker needs a fresh permit, or waits for the mesh. */
+  #paceRequest(): Pick<WorkerKeepalive, "idle" | "steady"> | undefined {
+    const { application, mayIdle } = this.#options;
+    if (this.#draining || performance.now() - this.#activeAtMs < STEADY_AFTER_MS) return undefined;
+    if (!application.runsAll(this.#tasks.held())) return undefined;
+    const isIdle =
+      this.#tasks.size === 0 && !this.#group.isShared(this.#member) && mayIdle?.() === true;
+    return { steady: true, idle: isIdle || undefined };
   }
 
   #handleLease(grant: LeaseGrant): void {
     // A task may have arrived since the keepalive was sent.
-    const idleMs = this.#wantsToIdle ? grant.idleMs : undefined;
-    if (idleMs !== undefined) {
-      this.#isIdle = true;
-      this.#stalls?.stop();
-      this.#group.stopWitnessing(this.#member);
-    } else if (this.#isIdle) this.#markActive();
-    this.#agent?.leaseGranted({ ...grant, idleMs });
+    const idleMs = grant.idleMs !== undefined && this.#paceRequest() ? grant.idleMs : undefined;
+    this.#isResting = idleMs !== undefined;
+    this.#setAsleep(this.#isResting && this.#tasks.size === 0);
+    const apply = (): void => {
+      this.#agent?.leaseGranted({ ...grant, idleMs });
+      this.#reportAttached();
+    };
+    // The permit would let a task start before a crash can be detected.
+    if (this.#witnessesAwake === undefined) apply();
+    else void this.#witnessesAwake.then(apply);
   }
 
   #markActive(): void {
     this.#activeAtMs = performance.now();
-    if (!this.#isIdle || this.#draining) return;
-    this.#isIdle = false;
+    if (!this.#isResting) return;
+    this.#isResting = false;
+    this.#setAsleep(false);
+    this.#agent?.renewLease();
+  }
+
+  #setAsleep(isAsleep: boolean): void {
+    if (isAsleep === this.#isAsleep || this.#draining) return;
+    this.#isAsleep = isAsleep;
+    if (isAsleep) {
+      this.#stalls?.stop();
+      return;
+    }
     this.#stalls?.start();
-    this.#findWitnesses(FIRST_WITNESS_WAIT_MS);
-    void this.#witnessReady.then(() => this.#agent?.renewLease());
+    this.#witnessesAwake = this.#group.wakeWitnesses(this.#member);
+    void this.#witnessesAwake?.then(() => (this.#witnessesAwake = undefined));
   }
 
   #findWitnesses(waitMs: number): void {
     const workerId = this.#hasLeftWitnesses ? undefined : this.#witnessedId;
-    if (workerId === undefined || this.#group.isWitnessed(this.#member) || this.#isIdle) return;
+    if (workerId === undefined || this.#group.isWitnessed(this.#member)) return;
     this.#witnessReady = new Promise((resolve) => {
       setTimeout(resolve, waitMs);
       this.#group.startWitnessing(this.#member, {
         workerId,
+        isNeeded: () => !this.#isAsleep,
         onEstablished: resolve,
         onUncovered: () => {
           if (this.#options.outlivesWitnesses !== true) this.#agent?.disconnected();
@@ -391,7 +414,7 @@ export class MeshWorker {
       },
       isReportAwaited: this.#options.isReportAwaited,
       isUnstarted: this.#options.isUnstarted,
-      isIdle: () => this.#wantsToIdle,
+      paceRequest: () => this.#paceRequest(),
       checkForStall: () => stalls.check(),
       // Assignments include their definitions.
       fetchDefinitions: () => Promise.resolve(new Map()),

@@ -113,8 +113,6 @@ interface Connection {
   awaited: Set<StreamMember>;
   /** The size of the message that the node is sending, if it announced one. */
   incomingBytes: number;
-  /** How long the worker may wait before its next keepalive, if it is idle. */
-  idleMs: number;
   /** The part of the timeout that applies only if the node accepts the connection. */
   extensionMs: number;
   hasProgressed: boolean;
@@ -140,6 +138,10 @@ export class NodeStream {
   /** Duration of the last granted lease. */
   #leaseMs = 0;
   #timer: NodeJS.Timeout | undefined;
+  /** The members without tasks that the leader has asked to reconnect without haste, and within what time. */
+  readonly #reconnectMs = new Map<StreamMember, number>();
+  /** Set while a reconnection waits for its turn. */
+  #reconnect: (() => void) | undefined;
   #lookupCount = 0;
 
   constructor(options: NodeStreamOptions) {
@@ -161,13 +163,20 @@ export class NodeStream {
   /** The first member starts the stream. */
   add(member: StreamMember): void {
     this.#members.add(member);
+    const connection = this.#connection;
     if (this.#members.size === 1) this.#connect();
-    else if (this.#connection?.stream.isShared === true) openChannel(this.#connection, member);
+    else if (connection?.stream.isShared !== true) this.reconnectNow();
+    else {
+      const wasResting = connection.stream.isResting;
+      openChannel(connection, member);
+      if (wasResting) this.#startTimeout(connection);
+    }
   }
 
   /** Removing the last member closes the stream. */
   remove(member: StreamMember): void {
     if (!this.#members.delete(member)) return;
+    this.#reconnectMs.delete(member);
     if (this.#members.size === 0) {
       clearTimeout(this.#timer);
       this.#disconnect()?.stream.end();
@@ -192,7 +201,22 @@ export class NodeStream {
     if (channel?.isWelcomed === true) channel.send({ $case: "hello", value: member.hello(false) });
   }
 
+  /** Ends the wait of a reconnection that was spread out. */
+  reconnectNow(): void {
+    if (this.#reconnect === undefined) return;
+    clearTimeout(this.#timer);
+    this.#reconnect();
+  }
+
+  /** How long the members can do without a node, in a large fleet. 0 if one of them has a task. */
+  get #patienceMs(): number {
+    return this.#reconnectMs.size < this.#members.size
+      ? 0
+      : Math.min(MAX_TIMEOUT_MS, ...this.#reconnectMs.values());
+  }
+
   #connect(node = this.#rotation.next(this.nodes)): void {
+    this.#reconnect = undefined;
     const [first] = this.#members;
     if (first === undefined) return;
     if (node === undefined) {
@@ -204,12 +228,13 @@ export class NodeStream {
     const connection: Connection = {
       node,
       client,
-      stream: new WorkStream(client, this.#options.onSharing !== undefined),
+      stream: new WorkStream(client, this.#options.onSharing !== undefined, () => {
+        if (this.#connection === connection) this.#startTimeout(connection);
+      }),
       isWelcomed: false,
       sinceMs: performance.now(),
       awaited: new Set(),
       incomingBytes: 0,
-      idleMs: 0,
       extensionMs: 0,
       hasProgressed: false,
       smallAssignments: 0,
@@ -266,6 +291,7 @@ export class NodeStream {
       connection.incomingBytes = message.value;
       return false;
     }
+    if (message.$case === "assignments") this.#reconnectMs.delete(channel.worker);
     let restartsTimeout = false;
     const ageMs = performance.now() - connection.sinceMs;
     if (message.$case !== "lease" || ageMs > PROGRESS_AFTER_MS) {
@@ -273,13 +299,17 @@ export class NodeStream {
       this.#failures = 0;
     }
     if (message.$case === "lease") {
-      const { sequence, leaseMs, idleMs = 0 } = message.value;
-      const sentAtMs = channel.acknowledge(sequence);
+      const { leaseMs, reconnectMs } = message.value;
       const startsRound = connection.awaited.size === 0;
-      if (startsRound) connection.awaited = new Set(this.#members);
+      if (startsRound) {
+        for (const [member, { isResting }] of connection.stream.channels)
+          if (!isResting) connection.awaited.add(member);
+      }
+      const sentAtMs = channel.acknowledge(message.value);
       if (startsRound && sentAtMs !== undefined) this.#recordResponseTime(sentAtMs);
       this.#leaseMs = startsRound ? leaseMs : Math.min(this.#leaseMs, leaseMs);
-      connection.idleMs = idleMs;
+      if (reconnectMs === undefined) this.#reconnectMs.delete(channel.worker);
+      else this.#reconnectMs.set(channel.worker, reconnectMs);
       if (ageMs > TIMEOUT_RESET_MS) this.#timeoutCount = 0;
       restartsTimeout = connection.awaited.delete(channel.worker);
     } else if (message.$case === "assignments" && connection.incomingBytes > 0) {
@@ -347,6 +377,8 @@ export class NodeStream {
 
   /** Starts the timeout for the next lease. */
   #startTimeout(connection: Connection): void {
+    clearTimeout(this.#timer);
+    if (connection.isWelcomed && connection.stream.isResting) return;
     const ms =
       this.#timeoutMs === undefined
         ? INITIAL_TIMEOUT_MS
@@ -358,7 +390,9 @@ export class NodeStream {
       : Math.min(MAX_TIMEOUT_MS, ms * 2 ** this.#timeoutCount);
     const firstMs = connection.isWelcomed ? leaseMs : Math.min(connectMs, leaseMs);
     connection.extensionMs = leaseMs - firstMs;
-    this.#scheduleTimeoutStep(connection, (connection.idleMs + firstMs) / TIMEOUT_STEPS, 0);
+    // An election delays every node equally, and must not make a large fleet reconnect.
+    const patienceMs = connection.isWelcomed ? this.#patienceMs : 0;
+    this.#scheduleTimeoutStep(connection, (patienceMs + firstMs) / TIMEOUT_STEPS, 0);
   }
 
   /**
@@ -369,6 +403,8 @@ export class NodeStream {
     clearTimeout(this.#timer);
     const sinceMs = performance.now();
     this.#timer = setTimeout(() => {
+      // The member that expected a lease has left.
+      if (connection.isWelcomed && connection.stream.isResting) return;
       const isDelayed = performance.now() - sinceMs > stepMs * DELAYED_STEP_FACTOR;
       const elapsedSteps = isDelayed ? steps : steps + 1;
       if (elapsedSteps < TIMEOUT_STEPS + Math.round(this.#transferMs(connection) / stepMs)) {
@@ -385,6 +421,8 @@ export class NodeStream {
         connection.extensionMs = 0;
         return;
       }
+      // The members have had their wait.
+      this.#reconnectMs.clear();
       if (hasConnected) this.#rotation.markReached(connection.node);
       if (!this.#rotation.isUnconfirmed(connection.node)) this.#timeoutCount += 1;
       this.#failOver(
@@ -440,11 +478,13 @@ export class NodeStream {
     const backoffMs = rounds === 0 ? 0 : Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** rounds);
     // A reset shows that the address is reachable, which the others may not be.
     const next = isReset && this.#failures <= MAX_RESETS_AT_NODE ? connection.node : undefined;
+    // When a node fails, the workers with tasks reconnect first, and the others spread out their handshakes.
+    const spreadMs = this.#patienceMs * this.#options.random();
+    this.#reconnectMs.clear();
+    const connect = (): void => this.#connect(next);
+    if (spreadMs > 0) this.#reconnect = connect;
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(
-      () => this.#connect(next),
-      backoffMs * (0.5 + this.#options.random() / 2),
-    );
+    this.#timer = setTimeout(connect, spreadMs + backoffMs * (0.5 + this.#options.random() / 2));
   }
 
   #disconnect(): Connection | undefined {

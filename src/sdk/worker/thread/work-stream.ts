@@ -5,6 +5,7 @@ import {
   type WorkRequest,
   type WorkResponse,
 } from "../../../gen/mesh/v1/external_worker_service.js";
+import type { LeaseGrant } from "../../../gen/mesh/v1/worker_service.js";
 import { BatchWriter, passThrough } from "../../../rpc/transport/batch-writer.js";
 import { reportMessages } from "../../../worker/agent/outboxes.js";
 import type { LeaderChannel } from "../../../worker/agent/worker-agent.js";
@@ -17,9 +18,11 @@ export interface Channel<Worker> extends LeaderChannel {
   readonly worker: Worker;
   readonly number: number;
   isWelcomed: boolean;
+  /** Whether its latest lease has slowed its keepalives, and it has sent none since. No lease is due. */
+  isResting: boolean;
   send(kind: WorkRequest["kind"]): void;
   /** Records a lease, and returns when its keepalive was sent, unless a later one already had its response. */
-  acknowledge(sequence: number): number | undefined;
+  acknowledge(lease: LeaseGrant): number | undefined;
 }
 
 export class WorkStream<Worker> {
@@ -29,6 +32,7 @@ export class WorkStream<Worker> {
   isShared = false;
   readonly #byNumber = new Map<number, Channel<Worker>>();
   readonly #isNumbered: boolean;
+  readonly #onWake: () => void;
   readonly #writer = new BatchWriter((message, onWritten) => {
     if (this.call.writable) this.call.write(message, onWritten);
   });
@@ -37,14 +41,24 @@ export class WorkStream<Worker> {
   /** Bytes sent before the latest acknowledged keepalive. */
   #deliveredBytes = 0;
 
-  /** @param isNumbered false for a worker that never shares its stream */
-  constructor(client: Client, isNumbered: boolean) {
+  /**
+   * @param isNumbered false for a worker that never shares its stream
+   * @param onWake called when a keepalive ends `isResting`
+   */
+  constructor(client: Client, isNumbered: boolean, onWake: () => void) {
+    this.#onWake = onWake;
     this.call = client.makeBidiStreamRequest(path, passThrough, responseDeserialize);
     this.#isNumbered = isNumbered;
   }
 
   get unconfirmedBytes(): number {
     return this.#sentBytes - this.#deliveredBytes;
+  }
+
+  /** Whether no worker expects a lease. */
+  get isResting(): boolean {
+    for (const { isResting } of this.channels.values()) if (!isResting) return false;
+    return true;
   }
 
   /** A response without a number is for the first channel. */
@@ -60,10 +74,14 @@ export class WorkStream<Worker> {
       worker,
       number,
       isWelcomed: false,
+      isResting: false,
       send,
       sendKeepalive: (value) => {
         keepalives.set(value.sequence, { atMs: performance.now(), sentBytes: this.#sentBytes });
         send({ $case: "keepalive", value });
+        const wasResting = channel.isResting && this.isResting;
+        channel.isResting = false;
+        if (wasResting) this.#onWake();
       },
       sendProgress: (tasks) => send({ $case: "progress", value: { tasks: [...tasks] } }),
       sendLogs: (tasks) => send({ $case: "logs", value: { tasks: [...tasks] } }),
@@ -71,11 +89,12 @@ export class WorkStream<Worker> {
         for (const part of reportMessages(reports, REPORTS_MESSAGE_BYTES))
           send({ $case: "reports", value: { reports: [...part] } });
       },
-      acknowledge: (sequence) => {
+      acknowledge: ({ sequence, idleMs }) => {
         const keepalive = keepalives.get(sequence);
         this.#deliveredBytes = Math.max(this.#deliveredBytes, keepalive?.sentBytes ?? 0);
         for (const pending of keepalives.keys())
           if (pending <= sequence) keepalives.delete(pending);
+        channel.isResting = idleMs !== undefined && keepalives.size === 0;
         return keepalive?.atMs;
       },
     };

@@ -1,12 +1,14 @@
 // Lets the workers of one thread share a work stream and their presence streams, so that the thread proves its
 // liveness once for all of them (decision 45). On a mesh before version 7, each has its own until the mesh is upgraded.
 import { MAX_STREAM_WORKERS } from "../../../contract/worker-protocol.js";
-import { grpcDialer, PresenceStreams } from "../../../worker/presence/presence-streams.js";
+import { grpcDialer } from "../../../worker/presence/grpc-dialer.js";
+import { PresenceStreams } from "../../../worker/presence/presence-streams.js";
 import { type MeshConnectionOptions, NodeStream, type StreamMember } from "./node-stream.js";
 
 /** A worker's use of crash detection. See `PresenceStreamsOptions`. */
 export interface Witnessed {
   readonly workerId: string;
+  readonly isNeeded: () => boolean;
   readonly onEstablished: () => void;
   readonly onUncovered: () => void;
 }
@@ -71,6 +73,7 @@ export class WorkerGroup {
       addresses: () => stream.nodes,
       dial: grpcDialer(this.#mesh.channel),
       monotonicMs: () => performance.now(),
+      isNeeded: () => [...witnessed.values()].some((one) => one.isNeeded()),
       onEstablished: (workerIds) => {
         const established = new Set(workerIds);
         for (const one of witnessed.values())
@@ -80,6 +83,11 @@ export class WorkerGroup {
         for (const one of witnessed.values()) one.onUncovered();
       },
     });
+  }
+
+  /** See `PresenceStreams.wake`. */
+  wakeWitnesses(member: StreamMember): Promise<void> | undefined {
+    return this.#linkOf.get(member)?.presence?.wake();
   }
 
   /** @param isLeaving notifies the witnesses that this is not a crash */

@@ -3,8 +3,9 @@
 import { once } from "node:events";
 import type { AddressInfo } from "node:net";
 import { createServer } from "node:tls";
+import { promisify } from "node:util";
 import { Server, ServerCredentials, type ServerDuplexStream } from "@grpc/grpc-js";
-import { afterEach, expect, test } from "vitest";
+import { afterEach, expect, test, vi } from "vitest";
 import { NodeStream, type StreamMember } from "../../../../src/sdk/worker/thread/node-stream.js";
 import {
   ExternalWorkerHello,
@@ -121,6 +122,65 @@ function startStream(
   stream.add(member);
   return abandonedNodes;
 }
+
+test("a worker without tasks waits for its turn to reconnect, and one with a task does not", async () => {
+  const hellos: string[] = [];
+  const streams: ServerDuplexStream<WorkRequest, WorkResponse>[] = [];
+  const server = new Server();
+  const work = (stream: (typeof streams)[number]): void => {
+    streams.push(stream);
+    stream.on("error", () => undefined);
+    stream.on("data", ({ kind }: WorkRequest) => {
+      if (kind?.$case !== "hello") return;
+      const { name } = kind.value;
+      hellos.push(name);
+      const welcome = { ...WorkerWelcome.decode(new Uint8Array()), leaseMs: 60_000 };
+      const lease = {
+        sequence: 1,
+        leaseMs: 60_000,
+        term: 1,
+        index: 1,
+        idleMs: 5_000,
+        reconnectMs: 3_000,
+      };
+      stream.write({ kind: { $case: "welcome", value: welcome } });
+      stream.write({ kind: { $case: "lease", value: lease } });
+      if (name === "busy") stream.write({ kind: { $case: "assignments", value: { tasks: [] } } });
+    });
+  };
+  server.addService(ExternalWorkerServiceService, { work });
+  cleanups.push(() => server.forceShutdown());
+  const bind = promisify(server.bindAsync.bind(server));
+  const address = `127.0.0.1:${await bind("127.0.0.1:0", ServerCredentials.createInsecure())}`;
+  let received = 0;
+  const waitsMs = new Map<string, number | undefined>();
+  const timers = vi.spyOn(globalThis, "setTimeout");
+  cleanups.push(() => timers.mockRestore());
+  for (const name of ["idle", "busy"]) {
+    const directory = { records: () => [{ id: "n1", address }], formation: undefined };
+    const stream = new NodeStream({ directory, channel: undefined, random: () => 0.99 });
+    const member = {
+      hello: () => ({ ...ExternalWorkerHello.decode(new Uint8Array()), name }),
+      onMessage: () => (received += 1),
+      // The timer for the reconnection is the next one to start.
+      onStreamFailed: () => {
+        const next = timers.mock.calls.length;
+        queueMicrotask(() => waitsMs.set(name, timers.mock.calls[next]?.[1]));
+      },
+      onWelcome: () => undefined,
+      onDisconnected: () => undefined,
+    } as unknown as StreamMember;
+    cleanups.push(() => stream.remove(member));
+    stream.add(member);
+  }
+  await waitFor("both have slowed down, and one has got a task", () => received === 3);
+  hellos.length = 0;
+
+  for (const stream of streams) stream.end();
+
+  await waitFor("both are back", () => new Set(hellos).size === 2);
+  expect([waitsMs.get("idle"), waitsMs.get("busy")]).toEqual([2_970 + 99.5, 99.5]);
+});
 
 test("a worker stays on one node if all nodes are equally slow", async () => {
   const addresses = [await startNode(SLOW_RESPONSE_MS), await startNode(SLOW_RESPONSE_MS)];

@@ -14,7 +14,7 @@ function fakeLeader() {
     detach: (nodeId: string) => calls.push(`detach ${nodeId}`),
     grantLease: (nodeId: string) => calls.push(`granted ${nodeId}`),
     recall: { handleConfirmation: ignore, onBegin: ignore, grant: ignore, permitTerms: ignore },
-    workers: { get: ignore },
+    workers: { get: ignore, setPace: () => ({}) },
     holds: { handleConfirmation: ignore },
     attempts: { report: (nodeId: string) => calls.push(`report ${nodeId}`) },
   } as unknown as QueueLeader;

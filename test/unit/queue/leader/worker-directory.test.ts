@@ -38,7 +38,7 @@ describe("an idle worker", () => {
     const directory = new WorkerDirectory(LEASE_MS, 0, 0);
     directory.attach({ ...hello, leaseMs: 60_000 }, 0, 0);
     directory.recordGrant("n1", 0, 60_000);
-    expect(directory.allowIdle("n1")).toBe(5_000);
+    expect(directory.setPace("n1", { idle: true })).toEqual({ idleMs: 5_000 });
     return directory;
   }
   const slotsAt = (directory: WorkerDirectory, timesMs: number[]) =>
@@ -54,7 +54,65 @@ describe("an idle worker", () => {
     directory.adjustRunning("n1", 1);
 
     expect(slotsAt(directory, [2_000, 3_000, 3_001])).toEqual([3, 3, 0]);
-    expect(directory.allowIdle("n1")).toBeUndefined();
+    expect(directory.setPace("n1", { idle: true })).toEqual({});
+  });
+});
+
+describe("the pace of a fleet", () => {
+  const STEADY = { steady: true };
+  function fleet(streams: number, workersPerStream = 1, leaseMs = 30_000): WorkerDirectory {
+    const directory = new WorkerDirectory(LEASE_MS, 0, 0);
+    for (let number = 0; number < streams * workersPerStream; number += 1) {
+      const [nodeId, stream] = [`w~${number}`, number % streams];
+      directory.attach({ ...hello, nodeId, attachedBy: "n1", stream, leaseMs }, 0, 0);
+      directory.recordGrant(nodeId, 0, leaseMs);
+    }
+    return directory;
+  }
+
+  test.for([
+    ["20 streams", fleet(20), {}],
+    ["20 streams of 40 workers", fleet(20, 40), {}],
+    ["50 streams", fleet(50), { idleMs: 5_000, reconnectMs: 150 }],
+    ["2,000 streams", fleet(2_000), { idleMs: 5_000, reconnectMs: 3_000 }],
+    ["50 streams with 5 s leases", fleet(50, 1, 5_000), { idleMs: 1_250, reconnectMs: 150 }],
+    ["50 streams with short leases", fleet(50, 1, 600), {}],
+  ] as const)("for a steady worker among %s", ([, directory, pace]) => {
+    expect(directory.setPace("w~0", STEADY)).toEqual(pace);
+  });
+
+  test("stays the same for a worker that does not offer to slow down", () => {
+    expect(fleet(50).setPace("w~0", {})).toEqual({});
+  });
+
+  test("is full again once the fleet has shrunk", () => {
+    const directory = fleet(21, 2);
+    directory.detach("w~1");
+    expect(directory.setPace("w~0", STEADY).idleMs).toBe(5_000);
+    directory.detach("w~22");
+    expect(directory.setPace("w~0", STEADY)).toEqual({});
+  });
+
+  test("lets a worker with a running task pause for 2 s, and reconnect first", () => {
+    const directory = fleet(50);
+    directory.adjustRunning("w~0", 1);
+    directory.recordGrant("w~0", 0, 30_000);
+    const isOverdueAt = (nowMs: number) => (
+      directory.markSilent(nowMs),
+      directory.get("w~0")?.overdue
+    );
+
+    expect(directory.setPace("w~0", STEADY)).toEqual({ idleMs: 2_000 });
+    expect([1_500, 3_000, 3_001].map(isOverdueAt)).toEqual([false, false, true]);
+  });
+
+  test("withholds prefetched tasks from a worker without a fresh permit", () => {
+    const directory = fleet(50);
+    directory.setPace("w~0", STEADY);
+    const isOffered = (creditOf?: () => number) =>
+      directory.offers({ shareOf: () => 1 }, creditOf).some(({ worker }) => worker.id === "w~0");
+
+    expect([isOffered(), isOffered(() => 10)]).toEqual([true, false]);
   });
 });
 

@@ -110,6 +110,10 @@ class Attempt:
         return self.is_dispatched and self.report is None
 
     @property
+    def has_started(self) -> bool:
+        return self._started_at_ms != 0
+
+    @property
     def elapsed_seconds(self) -> float:
         return (self._finished_at or time.monotonic()) - self._started_at
 
@@ -182,12 +186,11 @@ class Attempt:
         """Sets `report`. The outcome is `result`, `failure`, `suspended` or `handed_back`."""
         # Use the monotonic duration, in case the wall clock changed during the attempt.
         duration_ms = round(self.elapsed_seconds * 1000)
-        has_started = self._started_at_ms != 0
         self.report = TaskReport(
             task_id=self.assigned.task_id,
             fence=self.assigned.fence,
             started_at_ms=self._started_at_ms,
-            finished_at_ms=self._started_at_ms + duration_ms if has_started else now_ms(),
+            finished_at_ms=self._started_at_ms + duration_ms if self.has_started else now_ms(),
             **outcome,
         )
         return self.report

@@ -25,16 +25,22 @@ MAX_DEPTH = 20
 
 
 class Deadlocks:
-    """Runs in the background loop."""
+    """Runs in the background loop.
 
-    def __init__(self, app: App, slots: Slots, registration: ExternalWorkerHello) -> None:
+    :param awake: clear only while the worker has no tasks
+    """
+
+    def __init__(
+        self, app: App, slots: Slots, registration: ExternalWorkerHello, awake: asyncio.Event
+    ) -> None:
         self._app, self._slots, self._registration = app, slots, registration
+        self._awake = awake
 
     async def parents_to_suspend(self) -> AsyncIterator[Attempt]:
         found_at = -math.inf
         #: Parents that wait inside steps stay blocked.
         notified: dict[Attempt, str] = {}
-        while True:
+        while await self._awake.wait():
             has_backlog = time.monotonic() - found_at < DEADLOCK_SECONDS
             await asyncio.sleep(BACKLOG_SECONDS if has_backlog else CHECK_SECONDS)
             if (blocked := await self._blocked()) and blocked != notified:

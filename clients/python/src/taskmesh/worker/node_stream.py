@@ -24,6 +24,7 @@ from ..gen.external_worker_service_pb2 import (
     WorkRequest,
     WorkResponse,
 )
+from ..gen.worker_service_pb2 import LeaseGrant
 from ..transport.channel import Channel, Channels, RpcError, Service
 from ..transport.dial import host_and_port
 from ..transport.host_addresses import resolve_in_advance
@@ -87,10 +88,30 @@ class StreamState:
     has_progressed: bool = False
     #: It failed after the welcome, without an explanation from the node.
     was_reset: bool = False
+    timed_out: bool = False
+    #: The time between keepalives, if the latest lease has slowed them.
+    idle_seconds: float | None = None
+    #: Clear while no lease is due, because the worker has slowed down and has not asked for one.
+    expects_lease: asyncio.Event = field(default_factory=asyncio.Event)
+    #: Set when `idle_seconds` changes.
+    pace_changed: asyncio.Event = field(default_factory=asyncio.Event)
+
+    def __post_init__(self) -> None:
+        self.expects_lease.set()
+
+    def set_pace(self, idle_seconds: float | None) -> None:
+        if idle_seconds != self.idle_seconds:
+            self.idle_seconds = idle_seconds
+            self.pace_changed.set()
+        if idle_seconds is not None and not self.keepalives:
+            self.expects_lease.clear()
+        else:
+            self.expects_lease.set()
 
     def send(self, request: WorkRequest) -> None:
         if request.HasField("keepalive"):
             self.keepalives.append((request.keepalive.sequence, self.sent_bytes))
+            self.expects_lease.set()
         self.sent_bytes += request.ByteSize()
         self.outbox.put_nowait(request)
 
@@ -144,6 +165,9 @@ class NodeStream:
         #: The length of the latest lease.
         self._lease_seconds = 0.0
         self._is_hello_stale = False
+        #: How long a worker without tasks can do without a node, in a large fleet.
+        self._patience_seconds = 0.0
+        self._must_hurry = asyncio.Event()
 
     @property
     def is_open(self) -> bool:
@@ -179,10 +203,32 @@ class NodeStream:
             # A reset shows that the address is reachable, which the others may not be.
             if not stream.was_reset or self._failures > MAX_RESETS_AT_ADDRESS:
                 address = self._rotation.next(self.nodes)
+            await self._wait_for_turn(stream)
             rounds = self._failures // len(self.nodes)
             if rounds and self._standbys.connected_address is None:
                 wait = exponential_backoff(FIRST_BACKOFF_SECONDS, rounds, MAX_BACKOFF_SECONDS)
                 await asyncio.sleep(wait * random.uniform(0.5, 1))
+
+    async def _wait_for_turn(self, stream: StreamState) -> None:
+        """When a node fails, the workers with tasks reconnect first, and the others spread out
+        their handshakes. After a timeout, they have had their wait."""
+        seconds, self._patience_seconds = self._patience_seconds, 0.0
+        if seconds > 0 and not stream.timed_out:
+            self._must_hurry.clear()
+            await wait_at_most(self._must_hurry, random.uniform(0, seconds))
+
+    def slow_down(self, grant: LeaseGrant) -> None:
+        """Follows the pace of a lease that has `idle_ms`."""
+        self._patience_seconds = grant.reconnect_ms / 1000
+        if self._open_stream is not None:
+            self._open_stream.set_pace(grant.idle_ms / 1000)
+
+    def speed_up(self) -> None:
+        """Returns to the full pace."""
+        self._patience_seconds = 0.0
+        self._must_hurry.set()
+        if self._open_stream is not None:
+            self._open_stream.set_pace(None)
 
     def send(self, **kind: Any) -> None:
         """Drops the message before the welcome, after which the worker resends its state."""
@@ -218,7 +264,7 @@ class NodeStream:
                 self._on_welcome(stream, message.welcome)
                 if keepalive_task is not None:
                     keepalive_task.cancel()
-                keepalive_task = asyncio.create_task(self._keepalive_loop())
+                keepalive_task = asyncio.create_task(self._keepalive_loop(stream))
             restarts_timeout = self._record_progress(stream, message)
             self._receive(message)
             if restarts_timeout:
@@ -239,6 +285,7 @@ class NodeStream:
                 await channel.duplex(WORK, stream.outbox, receive)
             return "the node closed the stream"
         except TimeoutError:
+            stream.timed_out = True
             if channel.has_connected:
                 self._rotation.reached(stream.address)
             if not self._rotation.is_unverified(stream.address):
@@ -305,10 +352,15 @@ class NodeStream:
                 self._timeouts = 0
         return kind in ("welcome", "lease")
 
-    async def _keepalive_loop(self) -> None:
+    async def _keepalive_loop(self, stream: StreamState) -> None:
         while (seconds := self._short_lease_seconds) is not None:
-            await asyncio.sleep(min(MAX_KEEPALIVE_SECONDS, seconds / KEEPALIVES_PER_LEASE))
-            self._send_keepalive()
+            stream.pace_changed.clear()
+            if stream.idle_seconds is None:
+                await asyncio.sleep(min(MAX_KEEPALIVE_SECONDS, seconds / KEEPALIVES_PER_LEASE))
+            else:
+                await wait_at_most(stream.pace_changed, stream.idle_seconds)
+            if not stream.pace_changed.is_set():
+                self._send_keepalive()
 
     async def _expire(
         self,
@@ -317,9 +369,11 @@ class NodeStream:
         has_connected: Callable[[], bool] = lambda: True,
     ) -> None:
         """Ends the stream unless this is cancelled by the next lease."""
+        await stream.expects_lease.wait()
         seconds = self._timeout_seconds(stream.address)
         first = min(seconds, self._timeout_seconds(stream.address, has_connected()))
-        await self._wait_in_silence(stream, first)
+        # An election delays every node equally, and must not make a large fleet reconnect.
+        await self._wait_in_silence(stream, first + (self._patience_seconds if self.is_open else 0))
         if seconds > first and has_connected():
             await self._wait_in_silence(stream, max(first, seconds - first))
         if not timeout.expired():
@@ -359,6 +413,12 @@ class NodeStream:
         size_bytes = stream.sent_bytes - stream.delivered_bytes + stream.incoming_bytes
         seconds = min(size_bytes / SLOW_LINK_BYTES_PER_SECOND, self._lease_seconds / 2)
         return 2 * seconds if self._timeouts else seconds
+
+
+async def wait_at_most(event: asyncio.Event, seconds: float) -> None:
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()
 
 
 def exponential_backoff(seconds: float, exponent: int, limit: float) -> float:

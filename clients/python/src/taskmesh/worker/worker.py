@@ -72,6 +72,8 @@ MIN_LEASE_SECONDS, MAX_LEASE_SECONDS = 0.1, 3600
 #: How long the first tasks wait for a presence stream, without which a crash would go unnoticed.
 FIRST_WITNESS_SECONDS = 1.0
 CHECK_SECONDS = 0.25
+#: The permit is kept fresh for this long after a task has arrived, because another may follow.
+STEADY_AFTER_SECONDS = 1.0
 #: Older nodes keep assigning to a stuck worker, so returning tasks immediately would be a hot loop.
 RETURN_INTERVAL_SECONDS = 2.0
 MAX_STUCK_CHARACTERS = 256
@@ -196,6 +198,13 @@ class Worker:
         self._fast_takeover = fast_takeover
         self._presence: Presence | None = None
         self._awaits_witness = False
+        #: When it last got a task, or its status changed.
+        self._active_at = time.monotonic()
+        #: The leader has slowed its keepalives, so it has no permit.
+        self._is_resting = False
+        #: Clear while it rests and has no tasks. It then needs no witnesses and no periodic checks.
+        self._awake = asyncio.Event()
+        self._awake.set()
         self._threads = ThreadRunner(concurrency)
         self._pool: ProcessPool | None = None
         if pool == "process":
@@ -296,6 +305,38 @@ class Worker:
         self._registration.draining = self._is_stopping or self._is_paused
         self._registration.paused = self._is_paused and not self._is_stopping
         self._stream.hello_changed()
+        self._mark_active()
+
+    def _mark_active(self) -> None:
+        self._active_at = time.monotonic()
+        if self._is_resting:
+            self._follow_pace(None)
+            self._send_keepalive()
+
+    def _is_steady(self) -> bool:
+        """Whether it needs no fresh permit, and waits for nothing from the mesh."""
+        if self._is_stopping or self._registration.stuck:
+            return False
+        if time.monotonic() - self._active_at < STEADY_AFTER_SECONDS:
+            return False
+        return all(one.is_running and one.has_started for one in self._attempts.values())
+
+    def _follow_pace(self, grant: LeaseGrant | None) -> None:
+        """:param grant: one with `idle_ms`, or None for the full pace"""
+        self._is_resting = grant is not None
+        if grant is None:
+            self._stream.speed_up()
+        else:
+            self._stream.slow_down(grant)
+        if self._is_resting and not self._attempts:
+            self._awake.clear()
+            if self._presence is not None:
+                self._presence.sleep()
+        elif not self._awake.is_set():
+            self._checked_at = time.monotonic()
+            self._awake.set()
+            if self._presence is not None and not self._is_stopping:
+                self._awaits_witness |= self._presence.wake()
 
     def _return_unstarted(self) -> None:
         for attempt in self._attempts.values():
@@ -325,7 +366,7 @@ class Worker:
                 self._presence.stop()
 
     async def _break_deadlocks(self) -> None:
-        deadlocks = Deadlocks(self._app, self._slots, self._registration)
+        deadlocks = Deadlocks(self._app, self._slots, self._registration, self._awake)
         async for attempt in deadlocks.parents_to_suspend():
             if link := attempt.current._link:
                 link.run.on_deadlock()
@@ -336,7 +377,11 @@ class Worker:
         has_coroutines = any(task.is_async for task in self._app.tasks.values())
         return_at = 0.0
         while True:
+            await self._awake.wait()
             await asyncio.sleep(CHECK_SECONDS)
+            if self._is_resting:
+                # At the full pace, they travel with the keepalives.
+                self._reporter.send_progress_and_logs()
             now = time.monotonic()
             self._check_lease()
             self._checked_at = now
@@ -350,6 +395,7 @@ class Worker:
                     logger.info("the worker is no longer stuck")
                 self._registration.stuck = reason
                 self._stream.hello_changed()
+                self._mark_active()
                 self._start_waiting()
             if reason and time.monotonic() >= return_at:
                 return_at = time.monotonic() + RETURN_INTERVAL_SECONDS
@@ -409,6 +455,7 @@ class Worker:
             case "lease":
                 self._on_lease_grant(message.lease)
             case "assignments":
+                self._mark_active()
                 for task in message.assignments.tasks:
                     self._on_assignment(task)
                 self._start_waiting()
@@ -462,6 +509,8 @@ class Worker:
         sent_at = self._lease.grant(grant.sequence, grant.lease_ms / 1000)
         if sent_at is None:
             return
+        # A task may have arrived since the keepalive was sent.
+        self._follow_pace(grant if grant.idle_ms and self._is_steady() else None)
         if not grant.has_tasks:
             self._unassigned_sequence = grant.sequence
             self._attempts_changed.set()
@@ -469,6 +518,9 @@ class Worker:
             self._permit.renew(sent_at, time.monotonic(), grant.permit.permit_ms / 1000 or None)
         else:
             self._permit.starts_until = math.inf
+        if self._is_resting:
+            # The next task waits for a fresh permit, and for witnesses.
+            self._permit.starts_until = -math.inf
         remaining = self._lease.expires_at - time.monotonic()
         if self._expiry is not None:
             self._expiry.cancel()
@@ -621,6 +673,7 @@ class Worker:
         else:
             attempt.defer()
             self._slots.put_back(attempt)
+            self._mark_active()
 
     def _on_timeout(self, attempt: Attempt) -> None:
         if self._is_running(attempt) and attempt.outcome is None:
@@ -756,6 +809,8 @@ class Worker:
             permit=PermitRequest(
                 permit_ms=round(self._permit.needed_seconds * 1000), running_task_ids=running
             ),
+            # An ordered key waits for the keepalive that no longer lists its task.
+            steady=not running and self._is_steady(),
         )
         self._stream.send(keepalive=keepalive)
         self._reporter.send_progress_and_logs()
