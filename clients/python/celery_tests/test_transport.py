@@ -30,6 +30,7 @@ from taskmesh.celery import exchanges
 from taskmesh.celery.transport import celery_worker
 from taskmesh.gen.steps_pb2 import ListTaskStepsRequest
 from taskmesh.gen.transaction_pb2 import Transaction
+from taskmesh.worker.consumer import Consumer
 
 WAIT_SECONDS = 90
 TOKEN = os.environ["TASKMESH_TOKEN"]
@@ -592,6 +593,26 @@ def test_the_heartbeats_of_a_fleet_share_log_entries(site):
             worker.terminate()
         while len(offline) < len(workers):
             next(events)
+
+
+def test_a_resting_worker_of_a_large_fleet_starts_its_reserved_task(site):
+    (site.folder / "observed.py").write_text(
+        "from shop import write\n"
+        "from taskmesh.worker.node_stream import NodeStream\n"
+        "slow_down = NodeStream.slow_down\n"
+        "NodeStream.slow_down = lambda *args: (slow_down(*args), write('resting'))"
+    )
+    with ExitStack() as stack:
+        for _ in range(21):
+            stack.callback(Consumer(mesh, ["fleet"], print, print).stop)
+        site.worker("-c1", "--without-mingle", "--include=observed")
+        site.send("hold", "running")
+        site.wait_for("running")
+        reserved = site.send("add", 1, 2)
+        eventually(lambda: task_of(reserved).status == "running")
+        site.wait_for(*["resting"] * (site.journal().count("resting") + 2))
+        (site.folder / "running").touch()
+        assert outcome_of(reserved)[1] == "completed"
 
 
 def test_a_heartbeat_waits_in_the_background_and_is_stored_before_its_connection_closes(

@@ -5,7 +5,7 @@ import { BASICS, celeryTests } from "./celery-tests.js";
 const REPLICATED = "leader or survive_failures";
 /** These test the mesh or Redis, and not the parts of Celery that differ between its versions. */
 const VERSION_INDEPENDENT =
-  "key_prefix or token or large_message or operator or three_log_entries or (brokers and redis)";
+  "key_prefix or token or large_message or operator or three_log_entries or fleet or (brokers and redis)";
 
 celeryTests([
   { name: "Celery", nodes: 1, tests: ["celery_tests", "-k", `not (${REPLICATED} or ${BASICS})`] },

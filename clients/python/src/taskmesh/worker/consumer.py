@@ -143,7 +143,11 @@ class HeldTask:
     @property
     def is_connected(self) -> bool:
         """Whether the leader has responded recently, usually within 800 ms."""
-        return time.monotonic() < self._worker._permit.starts_until
+        worker = self._worker
+        # A resting worker has no permit until it asks for one, and the caller may be waiting.
+        if worker._is_resting:
+            worker._background.loop.call_soon_threadsafe(worker._mark_active)
+        return time.monotonic() < worker._permit.starts_until
 
     def start(self) -> None:
         """Starts the clock for its run time."""
