@@ -152,7 +152,7 @@ test("transactions and queries need mesh version 5", async () => {
 
 test("an invalid call of Transact names its field", async () => {
   const { transact } = fakeLeader({ version: 5 });
-  const large = transaction("mail", times(17, changes.publish("x".repeat(MIB))));
+  const large = transaction("mail", times(41, changes.publish("x".repeat(MIB))));
 
   for (const [field, fields] of [
     ["session", { session: "s".repeat(65) }],

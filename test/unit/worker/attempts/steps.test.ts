@@ -127,7 +127,7 @@ test.each<[string, TaskHandler]>([
   ["1 to 256 characters", (_, ctx) => ctx.step("", () => 1)],
   ["number of milliseconds", (_, ctx) => ctx.sleep("nap", NaN)],
   ["options must be", (_, ctx) => ctx.waitForEvent("e", { timeout: 1 } as object)],
-  ['step "a" cannot be stored', (_, ctx) => ctx.step("a", () => "x".repeat(2_000_000))],
+  ['step "a" cannot be stored', (_, ctx) => ctx.step("a", () => "x".repeat(17_000_000))],
 ])("misuse fails without a retry: %s", async (message, handler) => {
   const result = await new ScriptedTask().run(handler);
 
