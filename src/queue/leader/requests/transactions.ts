@@ -27,6 +27,7 @@ import {
 import { endedByReport } from "../../state/assignment-rules.js";
 import type { AssignmentTable } from "../../state/assignment-table.js";
 import type { WorkerDirectory } from "../scheduler/worker-directory.js";
+import { AdditionTurns, type AdditionTurnsParts } from "./addition-turns.js";
 import type { Admission } from "./admission.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import { type FlowController, SMALL_SLICE_BYTES } from "./flow-controller.js";
@@ -48,7 +49,8 @@ const MAX_SESSIONS = 10_000;
 const MIN_SECRET_LENGTH = 32;
 const REJECTED: LoggedTransaction = { queue: "", conditions: [], ending: undefined, changes: [] };
 
-export interface TransactionsParts extends KeyProberParts {
+export interface TransactionsParts
+  extends KeyProberParts, Pick<AdditionTurnsParts, "monotonicMs" | "slackMs"> {
   readonly admission: Pick<Admission, "admitWrite">;
   readonly flowControl: Pick<FlowController, "enqueue">;
   readonly proposer: Pick<EntryProposer, "transact">;
@@ -68,6 +70,8 @@ export interface TransactionsParts extends KeyProberParts {
 /** The calls of one session in this term. */
 interface Session {
   queuedThrough: number;
+  /** The sequences of the calls that wait to be proposed. */
+  readonly arrived: Set<number>;
   /** Wakes the call that waits for its turn, by its sequence. */
   readonly waiters: Map<number, () => void>;
 }
@@ -76,9 +80,11 @@ export class Transactions {
   readonly #parts: TransactionsParts;
   /** Ordered by last use. */
   readonly #sessions = new Map<string, Session>();
+  readonly #additionTurns: AdditionTurns;
 
   constructor(parts: TransactionsParts) {
     this.#parts = parts;
+    this.#additionTurns = new AdditionTurns(parts);
   }
 
   /**
@@ -89,7 +95,7 @@ export class Transactions {
     request: TransactRequest,
     toProblem: (error: QueueError) => Problem,
   ): Promise<TransactResponse> {
-    const { flowControl, proposer, verdicts, version, keyring = EMPTY_KEYRING } = this.#parts;
+    const { proposer, verdicts, version, keyring = EMPTY_KEYRING } = this.#parts;
     const { sequence, settledThrough } = request;
     this.#checkCall(request);
     const sessionId = storedSessionOf(request, version());
@@ -111,13 +117,18 @@ export class Transactions {
       holdMs: isProgress ? holdMsOf(request.transactions) : 0,
     };
 
-    const probing = probeKeys(this.#parts, transactions);
-    if (probing !== undefined) call.keyedAdditions = await probing;
     const session = sessionId === "" ? undefined : this.#sessionOf(sessionId);
-    if (session !== undefined && sequence - 1 > Math.max(settledThrough, session.queuedThrough))
-      await waitForTurn(session, sequence);
-    const slices = isProgress ? [] : [creditBytes];
-    const release = await flowControl.enqueue({ sender: sessionId, mayOvertake: true }, slices)[0];
+    let release: () => void;
+    session?.arrived.add(sequence);
+    try {
+      const probing = probeKeys(this.#parts, transactions);
+      if (probing !== undefined) call.keyedAdditions = await probing;
+      if (session !== undefined && sequence - 1 > Math.max(settledThrough, session.queuedThrough))
+        await waitForTurn(session, sequence);
+      release = await this.#admit(call, isProgress ? undefined : creditBytes);
+    } finally {
+      session?.arrived.delete(sequence);
+    }
     const isNeeded = (): boolean => call.results === undefined;
     const verdict = verdicts.of(
       proposer.transact(call).finally(release),
@@ -128,6 +139,8 @@ export class Transactions {
       session.queuedThrough = Math.max(session.queuedThrough, sequence);
       session.waiters.get(sequence + 1)?.();
     }
+    for (const { queue, ending } of transactions)
+      if (ending !== undefined) this.#additionTurns.recordEndedAttempt(queue);
 
     const respond = this.#responderFor(transactions);
     const { outcome } = await verdict;
@@ -147,6 +160,35 @@ export class Transactions {
         : result;
     });
     return respond(results);
+  }
+
+  /**
+   * Waits until the call may be proposed. Returns a function to call once it is committed or has failed.
+   * @param creditBytes undefined if the call bypasses the window
+   */
+  async #admit(
+    { command: { session, transactions }, footprint }: TransactionCall,
+    creditBytes: number | undefined,
+  ): Promise<() => void> {
+    const { submissions, bytes } = footprint;
+    const isLargeAddition = submissions > 0 && bytes > submissions * SMALL_SLICE_BYTES;
+    const endTurn = isLargeAddition
+      ? await this.#additionTurns.take(transactions[0]?.queue ?? "", submissions)
+      : undefined;
+    try {
+      const slices = creditBytes === undefined ? [] : [creditBytes];
+      const release = await this.#parts.flowControl.enqueue(
+        { sender: session, mayOvertake: true },
+        slices,
+      )[0];
+      return () => {
+        release?.();
+        endTurn?.();
+      };
+    } catch (error) {
+      endTurn?.();
+      throw error;
+    }
   }
 
   /** Call it before the attempts end, while the table still names their workers. */
@@ -246,7 +288,11 @@ export class Transactions {
   };
 
   #sessionOf(id: string): Session {
-    const session = this.#sessions.get(id) ?? { queuedThrough: 0, waiters: new Map() };
+    const session = this.#sessions.get(id) ?? {
+      queuedThrough: 0,
+      arrived: new Set(),
+      waiters: new Map(),
+    };
     this.#sessions.delete(id);
     this.#sessions.set(id, session);
     if (this.#sessions.size > MAX_SESSIONS)
@@ -270,17 +316,24 @@ function storedSessionOf(
 }
 
 /** Resolves once the previous call of the session is queued. @throws QueueError "overloaded" */
-function waitForTurn({ waiters }: Session, sequence: number): Promise<void> {
+function waitForTurn({ arrived, waiters }: Session, sequence: number): Promise<void> {
   return new Promise((resolve, reject) => {
     const wake = (): void => {
       clearTimeout(timer);
       waiters.delete(sequence);
       resolve();
     };
-    const timer = setTimeout(() => {
-      if (waiters.get(sequence) === wake) waiters.delete(sequence);
+    const expire = (): void => {
+      const isCurrent = waiters.get(sequence) === wake;
+      // The earlier call is only waiting. A rejection would make the client send this one again.
+      if (isCurrent && arrived.has(sequence - 1)) {
+        timer = setTimeout(expire, TURN_TIMEOUT_MS);
+        return;
+      }
+      if (isCurrent) waiters.delete(sequence);
       reject(new QueueError("overloaded", "an earlier call of this client has not arrived", RETRY));
-    }, TURN_TIMEOUT_MS);
+    };
+    let timer = setTimeout(expire, TURN_TIMEOUT_MS);
     waiters.set(sequence, wake);
   });
 }
