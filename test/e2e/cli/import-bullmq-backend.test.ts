@@ -175,6 +175,15 @@ test("a rerun does not repeat jobs that have run or been removed", SLOW, async (
   expect(await queue.count()).toBe(0);
 });
 
+test("a job with 16 MiB of data is imported", SLOW, async () => {
+  const data = "x".repeat(16 * 2 ** 20 - 2);
+  await closeAfterTest(new Queue(name, redisOptions())).add("large", data, { jobId: "large" });
+
+  expect((await runImport("--drain")).tasks).toBe(1);
+
+  expect((await meshQueue().getJob("large"))?.data === data).toBe(true);
+});
+
 test("jobs that the backend cannot import are reported and stay in Redis", SLOW, async () => {
   const redisQueue = closeAfterTest(new Queue(name, redisOptions()));
   const queue = meshQueue();

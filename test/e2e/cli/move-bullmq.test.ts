@@ -343,6 +343,23 @@ test(
   },
 );
 
+test("a job with 16 MiB of data and of result is imported and exported", SLOW, async () => {
+  const [data, result] = Array.from("dr", (letter) => letter.repeat(16 * 2 ** 20 - 2));
+  const isWhole = (job: Pick<Job, "data" | "returnvalue"> | undefined): boolean =>
+    job?.data === data && job.returnvalue === result;
+  await oldQueue("mail").add("large", data, { jobId: "large" });
+  const worker = oldWorker("mail", () => Promise.resolve(result));
+  await once(worker, "completed");
+  await worker.close();
+
+  expect(await runImport()).toMatchObject({ jobs: 1, stayed: [] });
+  expect(isWhole(await newQueue("mail").getJob("large"))).toBe(true);
+
+  await redis.flushall();
+  expect(reportOf(await cli(exportArgs("--json")))).toMatchObject({ jobs: 1, stayed: [] });
+  expect(isWhole(await oldQueue("mail").getJob("large"))).toBe(true);
+});
+
 test("the queues of a Redis Cluster are found on every shard", SLOW, async () => {
   const cluster = await RedisCluster.start();
   onTestFinished(() => cluster.stop());

@@ -32,7 +32,7 @@ let client: Client;
 beforeAll(async () => {
   const keysFile = path.join(folder, "keys.json");
   updateKeyFile(keysFile, () => [newKey(Date.now())]);
-  const config = { encryption: { keysFile } };
+  const config = { encryption: { keysFile }, raft: { snapshotEveryBytes: MAX_VALUE_BYTES } };
   [mesh, redis] = await Promise.all([
     MeshProcess.start({ tls: true, config }),
     RedisServer.start(),
@@ -189,6 +189,18 @@ test("a result over the limit fails its job once", { timeout: TIMEOUT_MS }, asyn
   await expect(queue.add("job", "x".repeat(17 * 2 ** 20))).rejects.toThrow("must have at most");
 });
 
+test("an operator's limit applies to a job's data", { timeout: TIMEOUT_MS }, async () => {
+  const limited = await MeshProcess.start({ nodes: 1, config: { limits: { bodyBytes: 2 ** 21 } } });
+  onTestFinished(() => limited.close());
+  await waitFor("the mesh is upgraded", () => limited.http.supportsVersion(SUPPORTED_VERSION));
+  setDefaultBackendFactory(taskmeshBackend({ nodes: [`127.0.0.1:${limited.ports[1]}`] }));
+  const app = new Application("limited", { host: "127.0.0.1", port: redis.port });
+  onTestFinished(() => app.close());
+
+  await app.queue().add("job", "x".repeat(2_000_000));
+  await expect(app.queue().add("job", "x".repeat(2 ** 21))).rejects.toThrow("2097152 bytes");
+});
+
 test("ten native tasks with the largest results run once", { timeout: TIMEOUT_MS }, async () => {
   const checkNodes = await expectStableNodes();
   let runs = 0;
@@ -241,9 +253,9 @@ test(
 
     const meshRedis = new Redis(mesh.redis().url);
     await meshRedis.flushall().finally(() => meshRedis.disconnect());
-    await waitFor("Redis is rebuilt", isWaiting, TIMEOUT_MS);
+    const sendEvent = () => mesh.http.expectOk("POST", `/tasks/${task.id}/events/continue`);
+    await waitFor("the rebuilt Redis accepts the event", sendEvent, TIMEOUT_MS);
     await startWorker(handlers);
-    await mesh.http.expectOk("POST", `/tasks/${task.id}/events/continue`);
 
     expect(await task.result()).toEqual([largest("s"), largest("c")].map(digestOf));
   },
