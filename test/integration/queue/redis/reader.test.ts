@@ -107,7 +107,7 @@ describe("list", () => {
   it("ends a page early if it would be too large", async () => {
     const data = JSON.stringify("x".repeat(3_000_000));
     for (const id of ["a", "b", "c"]) await log.append(submit(definition(id, { data })));
-    expect(await listPages({ limit: 10 })).toEqual([["c", "b"], ["a"]]);
+    expect(await listPages({ limit: 10, maxDataBytes: data.length })).toEqual([["c", "b"], ["a"]]);
   });
 
   it("neither repeats nor skips a task when others change between pages", async () => {
