@@ -13,6 +13,7 @@ import {
   idOf,
   outcomes,
   placements,
+  taskRef,
   transaction,
 } from "../../../support/transactions.js";
 import { withFreshRedis } from "./fresh-redis.js";
@@ -70,6 +71,7 @@ it.each([
 
   expect(await mesh.listed(COMPLETED)).toEqual(numbers(JOBS, JOBS));
   expect(calls.get("mset")).toBe(1);
+  expect(calls.get("unlink")).toBe(1);
   expect(calls.get("zadd")).toBeLessThanOrEqual(10);
 });
 
@@ -79,6 +81,25 @@ it("jobs that delete themselves write no record", async () => {
   expect(await redis.keys(mesh.store.log.keys.task("*"))).toEqual([]);
   expect(calls.get("mset")).toBeUndefined();
   expect(calls.get("zadd")).toBeLessThanOrEqual(10);
+});
+
+it("a task that takes the ID of one that its call has removed keeps its data", async () => {
+  const data = (text: string) => ({ data: JSON.stringify(text.repeat(1_000)) });
+  await mesh.run([changes.list(1, {}, data("old"))]);
+
+  await mesh.run([changes.delete(idOf(1)), changes.list(1, {}, data("new"))]);
+
+  expect(await mesh.store.log.reader.getTask(idOf(1))).toMatchObject(data("new"));
+  expect(await mesh.store.log.applier.scrubber.findDamage()).toEqual([]);
+});
+
+it("a removal deletes a variable that was set after an earlier removal of its call", async () => {
+  await mesh.run([changes.list(1), changes.list(2)]);
+
+  const own = { key: "own", owner: taskRef(idOf(2)) };
+  await mesh.run([changes.delete(idOf(1)), changes.set(own, "v"), changes.delete(idOf(2))]);
+
+  expect(await redis.exists(mesh.store.log.keys.variables)).toBe(0);
 });
 
 interface Finished {

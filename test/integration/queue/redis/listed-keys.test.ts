@@ -115,6 +115,18 @@ it.each(["oldest", "newest"] as const)(
   },
 );
 
+it("the commands of a call do not grow with the number of its jobs", async () => {
+  const commandsFor = async (from: number, count: number): Promise<number> => {
+    await redis.config("RESETSTAT");
+    const jobs = Array.from({ length: count }, (_, n) => from + n);
+    await mesh.run(jobs.map((n) => changes.list(n, {}, { ...KEY, uniqueKey: `job:${n}` })));
+    return Number(/total_commands_processed:(\d+)/.exec(await redis.info("stats"))?.[1]);
+  };
+  await commandsFor(0, 10);
+
+  expect(await commandsFor(100, 50)).toBe(await commandsFor(200, 10));
+});
+
 it("removing a task frees its key within the same call", async () => {
   await mesh.run([job(1)]);
 

@@ -10,9 +10,10 @@
 --- @uses options.lua: family_of, has_due_time, index_options, is_awaited, is_held, retention_of
 --- @uses state.lua: FINISHED_INDEX, STATUS_INDEX, pack_state, queue_of
 --- @uses working-set.lua: add, argument_lists, call_in_chunks, changed, is_changed, stored_status, tasks
---- @defines flush, unindex
+--- @defines flush, is_removed, unindex
 
 local flush, unindex
+local is_removed = {} -- the tasks whose keys the next flush deletes, as a set and as a list
 do
   -- What the next flush writes. Between flushes, only removals add to these.
   local adds, removes, changed_lanes, lanes_with_new_tasks = argument_lists(), argument_lists(), {}, {}
@@ -83,8 +84,7 @@ do
     end
   end
 
-  -- Drops a task from the working set, and at the next flush from the sets that are derived from its status. A flush
-  -- removes members before it adds any, so a new task may take the ID meanwhile.
+  -- Drops a task from the working set. The next flush deletes its keys, and takes it out of the sets of its status.
   function unindex(id)
     local state, before = tasks[id], stored_status[id]
     count_transition(state, before, nil)
@@ -100,7 +100,21 @@ do
     end
     local prefix = before and not FINISHED_INDEX[before] and order_prefix(state)
     if prefix then add(removes[KEY.KEY_ORDER], order_members(id, state, prefix)) end
-    tasks[id], stored_status[id] = false, nil
+    tasks[id], stored_status[id], is_removed[id], is_removed[#is_removed + 1] = false, nil, true, id
+  end
+
+  local function delete_removed_keys()
+    local key_prefixes = TASK_KEY_PREFIXES
+    local keys, count = {}, 0
+    for _, id in ipairs(is_removed) do
+      for n = 1, #key_prefixes do
+        keys[count + n] = key_prefixes[n] .. id
+      end
+      count = count + #key_prefixes
+    end
+    call_in_chunks("UNLINK", nil, keys)
+    if redis.call("EXISTS", KEY.NOTICED) == 1 then call_in_chunks("ZREM", KEY.NOTICED, is_removed) end
+    is_removed = {}
   end
 
   local function index_task(id, state, before)
@@ -168,7 +182,7 @@ do
   end
 
   function flush()
-    if #changed == 0 and #removes == 0 then return write_counts() end
+    if #changed == 0 and #is_removed == 0 then return write_counts() end
     local writes, count = {}, 0
     for n = 1, #changed do
       local id = changed[n]
@@ -181,6 +195,7 @@ do
       is_changed[id] = nil
     end
     if dump then save_images(changed) end
+    if #is_removed > 0 then delete_removed_keys() end
     call_in_chunks("MSET", nil, writes)
     for _, key in ipairs(removes) do
       call_in_chunks(key == KEY.LISTED_KEYS and "HDEL" or "ZREM", key, removes[key])

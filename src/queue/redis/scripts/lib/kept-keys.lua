@@ -41,8 +41,13 @@ local function delete_key(key)
   redis.call("ZREM", KEY.IDEMPOTENT_UNTIL, key)
 end
 
+-- No key expires until after this time, which saves most calls the search.
+local none_expired_at_ms = -1
+
 local function remove_expired_keys(at_ms, limit)
+  if at_ms <= none_expired_at_ms then return end
   local expired = redis.call("ZRANGEBYSCORE", KEY.IDEMPOTENT_UNTIL, "-inf", at_ms, "LIMIT", 0, limit)
+  if #expired < limit then none_expired_at_ms = at_ms end
   for _, key in ipairs(expired) do
     delete_key(key)
   end
@@ -56,5 +61,6 @@ local function store_key(key, id, at_ms, until_ms)
   index_variable(key, value)
   redis.call("SET", KEY.IDEMPOTENT .. key, value)
   redis.call("ZADD", KEY.IDEMPOTENT_UNTIL, until_ms, key)
+  none_expired_at_ms = math.min(none_expired_at_ms, until_ms - 1)
   remove_expired_keys(at_ms, 2)
 end

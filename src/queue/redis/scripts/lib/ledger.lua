@@ -37,7 +37,16 @@ do
 
   -- Records the changes in size. apply.lua calls it once at the end, because many changes of a batch cancel out.
   local changes, changed_keys = {}, {}
+  local lengths = {} -- of the strings that were set
   function ledger.write()
+    local members = {}
+    for key, length in pairs(lengths) do
+      members[#members + 1], members[#members + 2] = string.format("%d", length), key
+    end
+    for first = 1, #members, MAX_ARGS do
+      call("ZADD", KEY.LEDGER, unpack(members, first, math.min(first + MAX_ARGS - 1, #members)))
+    end
+    lengths = {}
     for n = 1, #changed_keys do
       local key = changed_keys[n]
       local change = changes[key] or 0
@@ -152,6 +161,7 @@ do
     for _, key in ipairs(keys) do
       if measures[match(key, "^[^:]*:?", name_start)] then
         listed[count + 1], count, changes[key] = key, count + 1, nil
+        if lengths[key] then lengths[key] = nil end
       end
     end
     if count > 0 then call("ZREM", KEY.LEDGER, unpack(listed)) end
@@ -189,13 +199,13 @@ do
       forget({ ... })
     elseif effect ~= "none" and reply ~= 0 and measures[match(key, "^[^:]*:?", name_start)] then
       if effect == "set" then
-        call("ZADD", KEY.LEDGER, #value, key)
+        lengths[key], is_checked[key] = #value, true
       elseif effect ~= "increment" or tonumber(reply) == value then -- a counter is removed at zero, so this one is new
         local change = effect == "add" and reply or effect == "remove" and -reply or 1
         if not changes[key] then changed_keys[#changed_keys + 1] = key end
         changes[key] = (changes[key] or 0) + change
-        if not is_applying then ledger.write() end
       end
+      if not is_applying then ledger.write() end
     end
     return reply
   end

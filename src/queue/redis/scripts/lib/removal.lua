@@ -8,6 +8,7 @@
 --- @uses options.lua: family_of, has_open_children, has_own_indexes, keyed_index, options_of, set_family
 --- @uses options.lua: set_options, shared_options
 --- @uses state.lua: queue_of
+--- @uses variable-index.lua: has_task_variables
 --- @uses working-set.lua: add, argument_lists, call_in_chunks, is_changed, tasks
 --- @defines clear_holds, remove_tasks
 
@@ -35,31 +36,34 @@ local function remember_ids(ids, at_ms)
   end
 end
 
+-- Returns whether the task had any. Most queues have only their own, which sort first because their owner is empty.
+local function delete_variables(queue, id)
+  if has_task_variables[queue] == false then return false end
+  local prefix = VARIABLE_MARK .. queue .. VARIABLE_MARK
+  if has_task_variables[queue] == nil then
+    local after_own, stop = "(" .. prefix .. VARIABLE_MARK .. "\255", "(" .. prefix .. "\255"
+    has_task_variables[queue] = redis.call("ZRANGEBYLEX", KEY.VARIABLES, after_own, stop, "LIMIT", 0, 1)[1] ~= nil
+    return delete_variables(queue, id)
+  end
+  prefix = prefix .. id .. VARIABLE_MARK
+  local keys = redis.call("ZRANGEBYLEX", KEY.VARIABLES, "[" .. prefix, "(" .. prefix .. "\255")
+  for _, key in ipairs(keys) do
+    delete_key(key)
+  end
+  return #keys > 0
+end
+
 -- The tasks must be loaded and finished. A restore that replaces a task passes no entry, and has already loaded the
 -- task's variables.
 local function remove_tasks(ids, entry)
   if entry and entry[ENTRY.VERSION] >= 5 then remember_ids(ids, entry[ENTRY.AT_MS]) end
-  local key_prefixes = TASK_KEY_PREFIXES
-  local removes_variables = entry and (#ids == 1 or redis.call("EXISTS", KEY.VARIABLES) == 1)
-  local has_notices = redis.call("EXISTS", KEY.NOTICED) == 1
-  local task_keys, removes = { n = 0 }, argument_lists()
+  local removes = argument_lists()
   for _, id in ipairs(ids) do
     local options = shared_options[tasks[id][OPTIONS]]
     -- Readers of these indexes do not flush, and a task that has the same key may not be in them yet.
     if is_changed[id] and has_own_indexes(options) then flush() end
-    local variables = {}
-    if removes_variables then
-      local prefix = VARIABLE_MARK .. queue_of(tasks[id][LANE]) .. VARIABLE_MARK .. id .. VARIABLE_MARK
-      variables = redis.call("ZRANGEBYLEX", KEY.VARIABLES, "[" .. prefix, "(" .. prefix .. "\255")
-      for _, key in ipairs(variables) do
-        delete_key(key)
-      end
-    end
-    if dump then save_data_image(id, tasks[id], #variables > 0 or tasks[id].listing) end
-    for _, prefix in ipairs(key_prefixes) do
-      add(task_keys, prefix .. id)
-    end
-    if has_notices then add(removes[KEY.NOTICED], id) end
+    local had_variables = entry and delete_variables(queue_of(tasks[id][LANE]), id)
+    if dump then save_data_image(id, tasks[id], had_variables or tasks[id].listing) end
     local keyed = keyed_index(options)
     if options[OPTION.DEBOUNCE] then add(removes[KEY.DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY]], id) end
     if keyed then add(removes[keyed], id) end
@@ -68,7 +72,6 @@ local function remove_tasks(ids, entry)
     unindex(id)
   end
   if dump then save_images(ids) end
-  call_in_chunks("UNLINK", nil, task_keys)
   for _, key in ipairs(removes) do
     call_in_chunks("ZREM", key, removes[key])
   end

@@ -4,6 +4,7 @@
 --- @uses dependencies.lua: begin_waiting, hold_dependencies, on_finished, terminate
 --- @uses edits.lua: edits
 --- @uses family.lua: children, rollbacks
+--- @uses flush.lua: flush, is_removed
 --- @uses holders.lua: unique_key_holder
 --- @uses kept-keys.lua: store_key, task_of_key
 --- @uses keys.lua: KEY
@@ -67,6 +68,7 @@ local function submit(entry, command)
       end
     else
       local status = run_at <= at_ms and PENDING or SCHEDULED
+      if is_removed[id] then flush() end -- or the flush would delete the keys of the new task
       tasks[id] = NEW_STATE {
         STATUS = status,
         RUN_AT = run_at,
@@ -78,7 +80,7 @@ local function submit(entry, command)
       if command[INNER_SUBMIT.ON_CREATED] then command[INNER_SUBMIT.ON_CREATED](tasks[id]) end
       if unique ~= "" and not listed_keys.key_of(tasks[id]) then
         redis.call("SET", KEY.UNIQUE .. unique, id)
-        listed_keys.has_no_others[unique] = nil
+        listed_keys.has_no_others[unique] = false
       end
       local is_late, is_cancelled
       if unpacked and (unpacked[OPTION.FAMILY] or 0) ~= 0 then

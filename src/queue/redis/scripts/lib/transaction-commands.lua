@@ -489,7 +489,7 @@ local function is_predictable(counter_key, count)
   for i = 1, count do
     local id = refs.numbered_id(prefix, number + i)
     if tasks[id] then return false end
-    -- A task that this batch has removed is still in the indexes, where it would pass for a loss.
+    -- The record of a task that this batch has removed may still exist.
     if tasks[id] == nil then keys[#keys + 1] = KEY.STATE .. id end
   end
   return #keys == 0 or redis.call("EXISTS", unpack(keys)) == 0

@@ -6,9 +6,6 @@
 --- @uses working-set.lua: load
 --- @defines read_ahead
 
--- Each key takes two arguments of a command. Further ones are read when they are needed.
-local MAX_KEYS_AHEAD = 2000
-
 local function collect_submissions(list, ids, scoped_keys)
   for i = 1, #list do
     local change = list[i]
@@ -22,14 +19,14 @@ local function collect_submissions(list, ids, scoped_keys)
   end
 end
 
+-- KEYED has every flushed task with a scoped key, and `has_no_others` is false if the batch has added one.
 local function read_keys(scoped_keys)
   local keys, unknown, names, count = {}, {}, {}, 0
-  for i = 1, math.min(#scoped_keys, MAX_KEYS_AHEAD) do
+  for i = 1, math.min(#scoped_keys, MAX_ARGS) do
     local _, key = listed_keys.split(scoped_keys[i])
-    if key and listed_keys.ids[key] == nil then
+    if key and listed_keys.ids[key] == nil and listed_keys.has_no_others[scoped_keys[i]] == nil then
       count = count + 1
-      keys[count], unknown[count] = key, scoped_keys[i]
-      names[2 * count - 1], names[2 * count] = KEY.UNIQUE .. scoped_keys[i], KEY.KEYED .. "unique:" .. key
+      keys[count], unknown[count], names[count] = key, scoped_keys[i], KEY.KEYED .. "unique:" .. key
     end
   end
   if count == 0 then return end
