@@ -105,6 +105,19 @@ export function readCertificates(files: CertificateFiles, read: ReadPem = readPe
   return { ...pair, fingerprint, ca, trusted, authority };
 }
 
+/**
+ * Whether the files still have the contents from which `certificates` were read.
+ * @throws CertificateError
+ */
+export function isUnchanged(
+  certificates: Certificates,
+  files: CertificateFiles,
+  read: ReadPem = readPem,
+): boolean {
+  const parts = ["certificate", "key", "ca"] as const;
+  return parts.every((part) => read(files[part]).equals(certificates[part]));
+}
+
 /** Follows a certificate's chain to a trusted CA. */
 function authorityOf(
   [first, ...intermediates]: readonly X509Certificate[],

@@ -14,6 +14,7 @@ import {
   readCertificates,
   CertificateError,
   isIssuedBy,
+  isUnchanged,
   quotedName,
   type ReadPem,
 } from "./certificate-files.js";
@@ -194,17 +195,18 @@ function checkedReader({
   log,
 }: CertificateWatchOptions): () => Certificates {
   const usages: readonly KeyUsage[] = isServer ? ["serverAuth", "clientAuth"] : ["clientAuth"];
-  let checkedFingerprint: string | undefined;
+  let checked: Certificates | undefined;
   return () => {
+    // Parsing the files again would take most of an idle worker's CPU time.
+    if (checked !== undefined && isUnchanged(checked, files, readPem)) return checked;
     const certificates = readOwnCertificates(mesh, owner, files, readPem);
-    if (certificates.fingerprint === checkedFingerprint) return certificates;
     const problem = handshakeProblem(certificates, files.ca, usages);
     if (problem !== undefined) {
       if (owner.role !== "client") throw new CertificateError(problem);
       if (log === undefined) process.emitWarning(problem, "CertificateWarning");
       else log.warn(problem);
     }
-    checkedFingerprint = certificates.fingerprint;
+    checked = certificates;
     return certificates;
   };
 }

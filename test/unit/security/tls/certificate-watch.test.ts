@@ -1,5 +1,6 @@
+import { X509Certificate } from "node:crypto";
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
-import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import type { ValidityPeriod } from "../../../../src/security/tls/authority.js";
 import { CertificateWatch } from "../../../../src/security/tls/certificate-watch.js";
 import { TestCertificates } from "../../../support/certificates.js";
@@ -55,6 +56,19 @@ describe("the certificate of a process", () => {
     expect(changes).toBe(1);
     expect(watched.current.fingerprint).not.toBe(before.fingerprint);
     expect(logged).toEqual([expect.stringContaining("reloaded ")]);
+  });
+
+  test("is parsed again only if its files have changed", async () => {
+    const watched = watch();
+    const checks = vi.spyOn(X509Certificate.prototype, "checkPrivateKey");
+    onTestFinished(() => checks.mockRestore());
+
+    watched.poll();
+    expect(checks).not.toHaveBeenCalled();
+
+    await certificates.issue(NODE);
+    watched.poll();
+    expect(checks).toHaveBeenCalled();
   });
 
   test("stays in use while the new files do not match, which is reported if it persists", async () => {
