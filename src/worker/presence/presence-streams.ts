@@ -27,6 +27,8 @@ export const WITNESS_WAIT_MS = 200;
  * links. An address that is known to be direct has none, because a second connection would reach the same busy node.
  */
 const FIRST_RESPONSE_TIMEOUT_MS = 1_000;
+/** A node that is slow to accept connections would still perform the handshake of each one that was given up. */
+const TIMEOUT_PER_RESPONSE_TIME = 4;
 
 /** How a stream ended. "refused" means that the machine rejected the connection. */
 export type StreamEnd = "ok" | "broken" | "refused";
@@ -54,6 +56,8 @@ export interface PresenceStreamsOptions {
   readonly addresses: () => readonly string[];
   readonly dial: DialWitness;
   readonly monotonicMs: () => number;
+  /** How long the nodes have recently taken to respond on another stream. Default: no time. */
+  readonly responseMs?: () => number;
   /** Whether a worker has a task or expects one. Call `wake` once it becomes true. Default: always. */
   readonly isNeeded?: () => boolean;
   /** Called when a stream is established for workers. From then on, their crash is detected. */
@@ -230,7 +234,10 @@ export class PresenceStreams {
       const timeoutMs =
         isEstablished || this.#isProxiedByAddress.get(address) === false
           ? ATTESTATION_MS
-          : FIRST_RESPONSE_TIMEOUT_MS * 2 ** slot.timeouts;
+          : Math.max(
+              FIRST_RESPONSE_TIMEOUT_MS * 2 ** slot.timeouts,
+              TIMEOUT_PER_RESPONSE_TIME * (this.#options.responseMs?.() ?? 0),
+            );
       schedule(slot, Math.min(ATTESTATION_MS, timeoutMs), () => {
         if (!isEstablished) slot.timeouts += 1;
         endStream("ok");

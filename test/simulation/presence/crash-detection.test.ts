@@ -304,6 +304,13 @@ test("the last surviving node keeps its tasks", async () => {
   expect(mesh.aborts).toEqual([]);
 });
 
+test("a worker whose nodes are slow to respond connects to each only once", async () => {
+  const mesh = new SimulatedPresence([1_200, 1_200, 1_200], undefined, undefined, 800);
+  await advance(20_000);
+
+  expect(mesh.nodes.map((node) => node.handshakes)).toEqual([1, 1, 1]);
+});
+
 describe("a worker that sleeps", () => {
   async function sleepFor(ms: number) {
     const mesh = await startSimulation([1, 5, 50]);

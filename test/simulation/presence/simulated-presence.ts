@@ -144,6 +144,7 @@ export class SimulatedPresence {
     delaysMs: readonly number[],
     readonly workerId = "worker~12345678",
     setUp: (node: SimulatedNode, at: number) => void = () => undefined,
+    responseMs = 0,
   ) {
     this.nodes = delaysMs.map((delayMs, at) => new SimulatedNode(`n${at + 1}`, delayMs));
     this.nodes.forEach(setUp);
@@ -152,6 +153,7 @@ export class SimulatedPresence {
       addresses: () => this.nodes.map(({ id }) => id).filter((id) => id !== workerId),
       dial: (address, listener) => this.node(address).dial(address, listener),
       monotonicMs: now,
+      responseMs: () => responseMs,
       isNeeded: () => this.isAwake,
       onUncovered: () => this.aborts.push(now()),
     });

@@ -59,6 +59,8 @@ export async function createGrpcServer(options: GrpcServerOptions): Promise<Grpc
     // Frees the resources of a peer that vanished without closing its connection.
     "grpc.keepalive_time_ms": 30_000,
     "grpc.keepalive_timeout_ms": PING_TIMEOUT_MS,
+    // Nothing reads its records of each connection and call.
+    "grpc.enable_channelz": 0,
     // A channel between nodes carries long-lived streams alongside calls.
     "grpc.max_concurrent_streams": 10_000,
     interceptors: [

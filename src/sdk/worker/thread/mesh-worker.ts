@@ -100,7 +100,7 @@ export class MeshWorker {
   /** Set while the witnesses are waking. */
   #witnessesAwake: Promise<void> | undefined;
   /** When it last got a task, or its capacity changed. */
-  #activeAtMs = performance.now();
+  #activeAtMs = Number.NEGATIVE_INFINITY;
   #channel: LeaderChannel | undefined;
   /** Fixed by the first welcome that includes it, because nodes may have different defaults. */
   #longLeaseMs: number | undefined;

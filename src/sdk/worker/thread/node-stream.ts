@@ -156,6 +156,11 @@ export class NodeStream {
     return [...new Set([...this.#advertisedNodes, ...found])].slice(0, MAX_PEERS);
   }
 
+  /** The slowest recent response time, including the time to connect. */
+  get responseMs(): number {
+    return this.#responseMs;
+  }
+
   get members(): ReadonlySet<StreamMember> {
     return this.#members;
   }

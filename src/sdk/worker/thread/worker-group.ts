@@ -73,6 +73,7 @@ export class WorkerGroup {
       addresses: () => stream.nodes,
       dial: grpcDialer(this.#mesh.channel),
       monotonicMs: () => performance.now(),
+      responseMs: () => stream.responseMs,
       isNeeded: () => [...witnessed.values()].some((one) => one.isNeeded()),
       onEstablished: (workerIds) => {
         const established = new Set(workerIds);

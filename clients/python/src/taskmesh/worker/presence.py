@@ -27,6 +27,8 @@ PING_SECONDS = 1.0
 RESPONSE_TIMEOUT_SECONDS = 10.0
 #: Short, as a load balancer may pick a dead backend. It doubles with each timeout, for slow links.
 FIRST_RESPONSE_SECONDS = 1.0
+#: A node that is slow to accept connections would still perform the handshake of each one given up.
+TIMEOUT_PER_RESPONSE_TIME = 4
 CHECK_SECONDS = 0.05
 FIRST_RETRY_SECONDS, MAX_RETRY_SECONDS = 0.025, 1.0
 #: A longer backoff would sleep through the time that the worker has to reconnect.
@@ -58,6 +60,7 @@ class Presence:
 
     :param on_established: called once a crash can be detected, at first and after `wake`
     :param on_uncovered: called repeatedly while the leader may declare the worker dead
+    :param response_seconds: how long the nodes have recently taken to respond on another stream
     """
 
     def __init__(
@@ -67,7 +70,9 @@ class Presence:
         addresses: Callable[[], Sequence[str]],
         on_established: Callable[[], None],
         on_uncovered: Callable[[], None],
+        response_seconds: Callable[[], float] = lambda: 0.0,
     ) -> None:
+        self._response_seconds = response_seconds
         self._worker_id, self._channels, self._addresses = worker_id, channels, addresses
         self._on_established, self._on_uncovered = on_established, on_uncovered
         self.cover = Cover()
@@ -199,7 +204,8 @@ class Presence:
             # A witness ignores a close before the second ping or after this long without a ping.
             is_at_node = is_established or address in self._direct
             seconds = RESPONSE_TIMEOUT_SECONDS if is_at_node else slot.first_response_seconds
-            deadline.reschedule(loop.time() + seconds)
+            seconds = max(seconds, TIMEOUT_PER_RESPONSE_TIME * self._response_seconds())
+            deadline.reschedule(loop.time() + min(RESPONSE_TIMEOUT_SECONDS, seconds))
 
         def send_or_sleep() -> None:
             if self._may_sleep:

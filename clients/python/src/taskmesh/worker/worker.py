@@ -199,7 +199,7 @@ class Worker:
         self._presence: Presence | None = None
         self._awaits_witness = False
         #: When it last got a task, or its status changed.
-        self._active_at = time.monotonic()
+        self._active_at = -math.inf
         #: The leader has slowed its keepalives, so it has no permit.
         self._is_resting = False
         #: Clear while it rests and has no tasks. It then needs no witnesses and no periodic checks.
@@ -478,6 +478,7 @@ class Worker:
                 lambda: self._stream.nodes,
                 self._stop_awaiting_witness,
                 self._check_lease,
+                lambda: self._lease.slowest_response_seconds,
             )
         self._send_keepalive()
         self._reporter.window.clear()
