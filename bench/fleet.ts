@@ -1,15 +1,12 @@
 // A deploy and a leader crash with 1,000 workers, each with its own TLS connections. Fails if the deploy causes an
 // election, a live worker loses a job, or a node exceeds its memory limit.
 // npm run bench -- fleet
-import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { integerParser } from "../src/cli/context.js";
 import { print } from "../src/cli/terminal/output.js";
 import { configSchema } from "../src/platform/config/schema.js";
-import { packageRoot } from "../test/support/built-cli.js";
 import { waitFor } from "../test/support/wait-for.js";
-import { CLI_ENTRY } from "./cost/deployment.js";
-import { type Journal, Pods, type PodSettings } from "./fleet/pods.js";
+import { bundlePods, type Journal, Pods, type PodSettings } from "./fleet/pods.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { cpuTimeOf, type Part } from "./measuring/cpu-time.js";
 import { requireProc, residentMemory } from "./measuring/process-memory.js";
@@ -23,7 +20,6 @@ interface Options extends OutputOptions {
   readonly processes: number;
   readonly rate: number;
   readonly window: number;
-  readonly checkout: string;
   readonly profile?: string;
 }
 
@@ -32,7 +28,7 @@ const LEADER_KILLED = "leader killed";
 /** One job in ten is long, so that some run through the deploy and the election. */
 const JOB_MS = { short: 100, long: 5_000, longEvery: 10 };
 /** The workers that each process starts together. */
-const BATCH = 5;
+const BATCH = 10;
 /** The deploy is paced to take this long, and fails above the limit. */
 const DEPLOY_SECONDS = { paced: 50, limit: 60 };
 const SETTLE_MS = 8_000;
@@ -62,18 +58,20 @@ class Fleet {
     const { mesh } = this.#system;
     const nodes = (await mesh.http.cluster()).members.map(({ address }) => address);
     const settings = {
-      checkout: this.#options.checkout,
       nodes,
       queue: "jobs",
       ...mesh.credentials,
     };
-    for (const pods of [...this.#pods, this.#producer]) await pods.start(settings);
+    const bundle = await bundlePods();
+    for (const pods of [...this.#pods, this.#producer]) await pods.start(bundle, settings);
     await sleep(SETTLE_MS);
     const empty = await this.#usage();
 
     print(`starting ${workers} workers`);
+    const startMs = performance.now();
     await this.#inBatches("start", 0);
     await this.#waitForFleet();
+    this.#add("start", "duration, s", (performance.now() - startMs) / 1_000);
     await sleep(SETTLE_MS);
     const idle = await this.#usage();
     for (const [metric, value] of idle) {
@@ -85,7 +83,7 @@ class Fleet {
       for (const [metric, value] of await this.#usage()) this.#add(workload, metric, value);
     });
     await this.#underLoad("deploy", (workload) => this.#deploy(workload));
-    await this.#measureTakeover({ ...settings, queue: "crash" });
+    await this.#measureTakeover(bundle, { ...settings, queue: "crash" });
     await this.#underLoad(LEADER_KILLED, (workload) => this.#killLeader(workload));
   }
 
@@ -159,8 +157,8 @@ class Fleet {
     const first = this.#added;
     const stopping = new AbortController();
     const adding = this.#addJobs(stopping.signal);
-    await this.#profiled(workload, () => action(workload)).finally(() => stopping.abort());
-    await adding;
+    const acting = this.#profiled(workload, () => action(workload)).finally(() => stopping.abort());
+    await Promise.all([adding, acting]);
     let journals: Journal[] = [];
     const countUnfinished = async (): Promise<number> => {
       journals = await Promise.all([...this.#pods, this.#producer].map((one) => one.journal()));
@@ -176,7 +174,8 @@ class Fleet {
     const waitsMs = starts.map(({ addedAtMs, startedAtMs }) => startedAtMs - addedAtMs);
     for (const rank of [50, 99])
       this.#add(workload, `add to start, p${rank} ms`, percentile(waitsMs, rank / 100));
-    for (const error of new Set(journals.flatMap(({ errors }) => errors))) print(`error: ${error}`);
+    const warnings = journals.reduce((sum, one) => sum + one.warnings, 0);
+    this.#add(workload, "warnings of workers so far", warnings);
     this.#addPeakMemory(workload);
   }
 
@@ -238,9 +237,9 @@ class Fleet {
   }
 
   /** Kills a worker that has slowed down, woken for a long job and slowed down again. */
-  async #measureTakeover(settings: PodSettings): Promise<void> {
+  async #measureTakeover(bundle: string, settings: PodSettings): Promise<void> {
     const { victim, successor } = this.#crash;
-    await Promise.all([victim.start(settings), successor.start(settings)]);
+    await Promise.all([victim.start(bundle, settings), successor.start(bundle, settings)]);
     await victim.send({ kind: "start", count: 1 });
     await sleep(SETTLE_MS);
     await successor.send({ kind: "add", data: { number: 0, durationMs: 3_600_000, addedAtMs: 0 } });
@@ -267,7 +266,7 @@ class Fleet {
 
 const command = benchmark("fleet", "A deploy and a leader crash with a large fleet.")
   .option("--workers <count>", "workers", integerParser("--workers", 10, 10_000), 1_000)
-  .option("--processes <count>", "processes that run them", integerParser("--processes", 1, 10), 4)
+  .option("--processes <count>", "processes that run them", integerParser("--processes", 1, 10), 3)
   .option("--rate <count>", "jobs per second", integerParser("--rate", 1, 1_000), 20)
   .option(
     "--window <seconds>",
@@ -275,20 +274,13 @@ const command = benchmark("fleet", "A deploy and a leader crash with a large fle
     integerParser("--window", 1, 600),
     10,
   )
-  .option(
-    "--checkout <directory>",
-    "measure this built clone instead",
-    (value) => path.resolve(value),
-    packageRoot,
-  )
   .option("--profile <directory>", "profile the nodes and one process of workers in each phase")
   .action(async (options: Options) => {
     requireProc();
     // The nodes and the workers inherit it.
     if (options.profile !== undefined) Object.assign(process.env, profilingEnv(options.profile));
     const settings = { redisSync: "everysec", concurrency: 1, workers: 3 } as const;
-    const entry = path.join(options.checkout, CLI_ENTRY);
-    const system = await Taskmesh.start(settings, {}, { tls: true, entry });
+    const system = await Taskmesh.start(settings, {}, { tls: true });
     const fleet = new Fleet(options, system);
     try {
       await fleet.measure();
