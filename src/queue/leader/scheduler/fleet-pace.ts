@@ -8,7 +8,7 @@ import type {
 } from "../../../gen/mesh/v1/worker_service.js";
 
 /** Up to this many streams renew at the full pace, which costs the leader 80 messages a second. */
-export const MAX_SMALL_FLEET = 20;
+const MAX_SMALL_FLEET = 20;
 /** A worker may pause its keepalives for this share of its lease, up to the maximum. */
 const IDLE_LEASE_SHARE = 0.25;
 /** Running tasks outlast an outage by what is left of the lease, so their worker renews it sooner. */
