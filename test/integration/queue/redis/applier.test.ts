@@ -160,11 +160,11 @@ describe("submit", () => {
     const index = 2 ** 39 - 1;
     await redis.set(log.keys.applied, `${index - 1} 1`);
     await log.applier.apply([entry(index, [submit("a", "b")])]);
-    const head = await log.reader.pendingHeads(
-      [{ queue: "default", priority: 5, afterSequence: taskSequence(index, 0) }],
-      9,
-    );
-    expect(head.map(({ id, sequence }) => [id, sequence])).toEqual([["b", taskSequence(index, 1)]]);
+    const head = await log.reader.pendingHeads([{ queue: "default", priority: 5 }], 9);
+    expect(head.map(({ id, sequence }) => [id, sequence])).toEqual([
+      ["a", taskSequence(index, 0)],
+      ["b", taskSequence(index, 1)],
+    ]);
   });
 
   it("accepts the maximum number of tasks per entry", async () => {
