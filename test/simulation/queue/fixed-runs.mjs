@@ -21,6 +21,7 @@ const RARE_CASES = [
   "1 importFinishedChildren:1 importFinishedChildren:2 importFinishedChildren:3",
   "1 forgetQueues:1",
   "2 forgetQueues:2",
+  "1 overfillHold:1",
   "1 resendInTurn:1",
   "2 resendInTurn:2",
   // No later work hides a lost wake-up.

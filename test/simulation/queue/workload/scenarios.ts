@@ -11,6 +11,7 @@ import { KEYS } from "../lockstep-redis.js";
 import { checkEqual } from "../violation.js";
 import { action, type Actions, oneOf } from "./action.js";
 import { resendInTurn } from "./counters.js";
+import { Session } from "./session.js";
 import { cancel, submission } from "./tasks.js";
 
 const submit = (rank: number): Change =>
@@ -74,6 +75,18 @@ export const SCENARIOS: Actions = {
     const running = () => world.model.tasks.where(({ status }) => status === "running");
     while (running().length === 0 && !world.isFinishing) await world.time.sleep(1);
     await Promise.all(running().map((task) => cancel(world, task)));
+  }),
+  // One session sends more calls that may wait than the leader holds for it.
+  overfillHold: action(0, async (world) => {
+    const session = new Session(world, false);
+    const fields = { mayWait: true, maxWaitMs: 500 };
+    for (let count = 0; count < 7; count += 1) {
+      world.track(
+        "notice",
+        session.transact(transaction("celery", [changes.publish("held")], fields)),
+      );
+      await world.time.sleep(5);
+    }
   }),
   resendInTurn: { weight: 0, isAwaited: true, run: resendInTurn },
   finishChildOfHeldParent: action(0, ({ client }) => {
