@@ -23,5 +23,5 @@ export function maxStoredBytes(bytes: number): number {
 /** Describes a value that exceeds its limit. Worded to follow the value's name. */
 export function tooLargeRule(bytes: number | "too many", maxBytes: number): string {
   const upgrade = maxBytes === SMALL_VALUE_BYTES ? "upgrade and start every node, or " : "";
-  return `has ${bytes} bytes of JSON; the maximum is ${maxBytes}: ${upgrade}store it elsewhere and return a reference`;
+  return `has ${bytes} bytes of JSON; the maximum is ${maxBytes}: ${upgrade}store it elsewhere and use a reference`;
 }

@@ -4,10 +4,12 @@ import type { JobJson, JobProgress, JobsOptions, JobState, ParentKeys } from "bu
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import { MAX_VALUE_BYTES, tooLargeRule } from "../../contract/input/value-limits.js";
 import { bullmqEnvelope, joinEnvelope, RETRIES_KEY, splitEnvelope } from "../../contract/jobs.js";
 import type { FoundTask } from "../../gen/mesh/v1/query.js";
 import { AttemptOutcome, KeyScope, type Task, TaskState } from "../../gen/mesh/v1/task.js";
 import { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import { invalidField } from "../../rpc/calls/client-errors.js";
 import type { Change, Placement, TaskRef } from "../../gen/mesh/v1/transaction.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import { type JobEvent, variableRef, writeJson } from "./changes.js";
@@ -141,6 +143,14 @@ export function encodeEnvelope(envelope: Envelope, data: string): string {
     head = JSON.stringify(envelope, (_, value: unknown) => value ?? undefined).slice(0, -1);
   const text = joinEnvelope(head, data);
   return jsonFaultOf(text) === undefined ? text : `${head},"json":${JSON.stringify(data)}}`;
+}
+
+/** Rejects oversized data before anything is sent, because a call with several jobs may take several transactions. */
+export function checkDataSize(job: string, json: string): void {
+  // A character takes at most three bytes.
+  const bytes = 3 * json.length > MAX_VALUE_BYTES ? Buffer.byteLength(json) : 0;
+  if (bytes > MAX_VALUE_BYTES)
+    throw invalidField("data", `of the job "${job}" ${tooLargeRule(bytes, MAX_VALUE_BYTES)}`);
 }
 
 /** Another client may omit fields, which get their defaults, or send the data without an envelope. */

@@ -8,6 +8,7 @@ import { missingJob, missingParent, notInState } from "./errors.js";
 import {
   attemptsOf,
   CHANGES_PREFIX,
+  checkDataSize,
   checkedDelay,
   encodeEnvelope,
   type Job,
@@ -69,6 +70,7 @@ async function writeToJob(
 
 export function updateData(queue: MeshQueue, jobId: string, data: unknown): Promise<void> {
   const json = jsonOf(data) ?? "{}";
+  checkDataSize(jobId, json);
   const override = (ref: TaskRef): Change[] => [
     write(variableRef(ref, `${CHANGES_PREFIX}data`), { $case: "text", value: json }),
   ];

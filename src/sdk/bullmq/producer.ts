@@ -30,6 +30,7 @@ import { addDeduplicated, countSubmissions } from "./deduplication.js";
 import { parentageOf, parentRef } from "./dependencies.js";
 import { missingParent, parentNotReplaceable } from "./errors.js";
 import {
+  checkDataSize,
   checkedDelay,
   type Draft,
   type Envelope,
@@ -108,6 +109,7 @@ function additionOf(
   flowKeys: ReadonlySet<string>,
 ): Change[] {
   checkOptions(job.opts);
+  checkDataSize(job.name, job.data);
   queue.recordName();
   const id = customIdOf(jobId);
   const parent = job.parent && {

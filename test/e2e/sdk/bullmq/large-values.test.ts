@@ -22,7 +22,7 @@ import { Application, waitForCounts } from "./application.js";
 const TIMEOUT_MS = 300_000;
 /** The memory limit of a node in deploy/kubernetes. */
 const NODE_LIMIT_MB = 1_536;
-const TOO_LARGE = /the maximum is 16777216: store it elsewhere and return a reference$/;
+const TOO_LARGE = /the maximum is 16777216: store it elsewhere and use a reference$/;
 
 const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-large-"));
 let mesh: MeshProcess;
@@ -186,7 +186,25 @@ test("a result over the limit fails its job once", { timeout: TIMEOUT_MS }, asyn
   await waitForCounts(queue, { failed: 1 });
   expect((await queue.getJob(id))?.failedReason).toMatch(TOO_LARGE);
   expect(runs).toBe(1);
-  await expect(queue.add("job", "x".repeat(17 * 2 ** 20))).rejects.toThrow("must have at most");
+});
+
+test("a call with oversized data changes nothing, and names the job", async () => {
+  const app = open("oversized-data", "mesh");
+  const queue = app.queue();
+  const [small, large] = [
+    { name: "small", data: {} },
+    { name: "large", data: `${largest("x")}x` },
+  ];
+  const inQueue = <Job extends object>(job: Job) => ({ ...job, queueName: queue.name });
+  const message = /data of the job "large" has 16777217 bytes of JSON; the maximum is 16777216/;
+
+  await expect(queue.addBulk([small, large])).rejects.toThrow(message);
+  const flow = app.flows().add({ ...inQueue(small), children: [inQueue(large)] });
+  await expect(flow).rejects.toThrow(message);
+
+  expect(await queue.count()).toBe(0);
+  const job = await queue.add(small.name, small.data, { jobId: "large" });
+  await expect(job.updateData(large.data)).rejects.toThrow(message);
 });
 
 test("an operator's limit applies to a job's data", { timeout: TIMEOUT_MS }, async () => {

@@ -72,7 +72,7 @@ def step_json(name: str, value: Any, annotation: Any) -> str:
     if (size := len(text.encode())) > MAX_VALUE_BYTES:
         raise NonRetryableError(
             f"step {name!r} returned {size} bytes of JSON; the limit is 16 MiB: "
-            "store it elsewhere and return a reference"
+            "store it elsewhere and use a reference"
         )
     return text
 

@@ -436,7 +436,7 @@ def result_of(task: Task[..., Any], value: Any, assigned: TaskToRun | None = Non
         upgrade = "upgrade and start every node, or " if limit == OLD_MAX_RESULT_BYTES else ""
         raise UnusableResult(
             f"the handler's result is {size} bytes of JSON; the limit is {limit >> 20} MiB: "
-            f"{upgrade}store it elsewhere and return a reference"
+            f"{upgrade}store it elsewhere and use a reference"
         )
     return text
 
