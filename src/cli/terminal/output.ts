@@ -101,9 +101,12 @@ export function formatPairs(
   );
 }
 
-/** Wraps at spaces to at most `maxWidth` columns. A longer word is not broken. */
+/** Splitting text into graphemes takes quadratic time, and a task's data or result can have millions. */
+const MAX_MEASURED_LENGTH = 10_000;
+
+/** Wraps at spaces to at most `maxWidth` columns. A longer word is not broken, and neither is a very long text. */
 export function wrapText(text: string, maxWidth: number): string[] {
-  if (visibleLength(text) <= maxWidth) return [text];
+  if (text.length > MAX_MEASURED_LENGTH || visibleLength(text) <= maxWidth) return [text];
   const lines: string[] = [];
   let line = "";
   for (const part of text.split(/(?<= )(?=[^ ])/)) {
@@ -182,12 +185,13 @@ export function padToWidth(text: string, columns: number): string {
 /** The longest prefix of uncoloured text that fits in `columns` without splitting a character. */
 function prefixOf(text: string, columns: number): string {
   if (SINGLE_WIDTH.test(text)) return text.slice(0, Math.max(0, columns));
+  const start = text.slice(0, MAX_MEASURED_LENGTH);
   let used = 0;
-  for (const { segment, index } of (graphemes ??= new Intl.Segmenter()).segment(text)) {
+  for (const { segment, index } of (graphemes ??= new Intl.Segmenter()).segment(start)) {
     used += visibleLength(segment);
     if (used > columns) return text.slice(0, index);
   }
-  return text;
+  return start;
 }
 
 /** Prints the cursor of the next page, if there is one. */

@@ -88,6 +88,13 @@ describe("wide and combining characters", () => {
     ).toEqual(["名前  a", "id    b"]);
   });
 
+  test("are not measured throughout a value of millions", () => {
+    const value = "é日 ".repeat(2_000_000);
+
+    expect(truncate(value, 5)).toBe("é日 …");
+    expect(formatPairs([["data", value]], 80).map((line) => line.endsWith(value))).toEqual([true]);
+  });
+
   test("are truncated by terminal column and never split", () => {
     expect(table(typeColumns, types, 11)[1]).toBe("メール…  1");
     expect(truncate("👍🏽👍🏽👍🏽", 4)).toBe("👍🏽…");
