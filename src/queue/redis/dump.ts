@@ -2,6 +2,7 @@
 // scripts dump-*.lua and before-images.lua do the work.
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
+import { MAX_VALUE_BYTES } from "../../contract/input/value-limits.js";
 import { callRedis, DumpLost, RedisDamaged, RedisRefused } from "./errors.js";
 import { RedisScript } from "./script.js";
 import { RedisScrubber } from "./scrubber.js";
@@ -16,8 +17,11 @@ const MAX_BYTES_PER_PIECE = 1024 * 1024;
 /** The pause after each piece, as a multiple of its read time, so that the mesh has priority. */
 const PAUSE_FACTOR = 2;
 const MAX_PAUSE_MS = 1_000;
-/** Maximum size of the before-images that Redis keeps for a dump. Beyond it, the dump is lost. */
-const DEFAULT_MAX_IMAGE_BYTES = 64 * 1024 * 1024;
+/**
+ * Maximum size of the before-images that Redis keeps for a dump. Beyond it, the dump is lost. It holds the data
+ * and results of 16 of the largest jobs, which may be removed before the dump has read them.
+ */
+const DEFAULT_MAX_IMAGE_BYTES = 32 * MAX_VALUE_BYTES;
 
 const beginScript = new RedisScript("dump-begin.lua");
 const nextScript = new RedisScript("dump-next.lua");

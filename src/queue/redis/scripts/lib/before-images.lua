@@ -12,6 +12,7 @@ if dump then
   -- Size of an image excluding its text.
   local IMAGE_OVERHEAD = 100
   local REMOVAL_SHARE_DIVISOR = 4
+  local MAX_REMOVAL_SHARE_BYTES = 16777216
 
   -- Compares bytewise, as the set of lanes does. Lua's comparison depends on the server's locale.
   local function is_before(a, b)
@@ -57,7 +58,8 @@ if dump then
 
   -- Retention can remove more during one dump than the images' size limit allows, so it gets only a share.
   local function fits_removal_share(id)
-    return dump.bytes + #originals[id] + redis.call("STRLEN", KEY.DATA .. id) <= dump.max_bytes / REMOVAL_SHARE_DIVISOR
+    local share_bytes = math.min(dump.max_bytes / REMOVAL_SHARE_DIVISOR, MAX_REMOVAL_SHARE_BYTES)
+    return dump.bytes + #originals[id] + redis.call("STRLEN", KEY.DATA .. id) <= share_bytes
   end
 
   -- Saves the data and steps of a task that is being removed, because its image may lack them. A replay needs the
