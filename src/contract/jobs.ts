@@ -173,6 +173,13 @@ export function splitEnvelope(text: string): { fields: Fields; data: string } | 
   return fields === undefined ? undefined : { fields: fieldsOf(fields), data };
 }
 
+/** The job's name in the start of an envelope with long data, unless that is encrypted. */
+export function nameInEnvelopeStart(text: string): string | undefined {
+  const end = text.indexOf(DATA_LENGTH);
+  const { name } = fieldsOf(end < 0 ? undefined : tryParse(`${text.slice(0, end)}}`));
+  return typeof name === "string" ? name : undefined;
+}
+
 /** Another client may send the data without an envelope. */
 export function bullmqEnvelope(stored: unknown): Fields {
   const fields = fieldsOf(stored);

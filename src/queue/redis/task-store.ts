@@ -1,5 +1,5 @@
 // Reads the stored parts of tasks by ID: states, definitions with their data, and whole tasks.
-import { frameworkOf, JOB_VARIABLES, jobOf } from "../../contract/jobs.js";
+import { frameworkOf, JOB_VARIABLES, jobOf, nameInEnvelopeStart } from "../../contract/jobs.js";
 import {
   OnDependencyFailure,
   TaskStatus,
@@ -8,6 +8,7 @@ import {
 } from "../../gen/mesh/v1/task.js";
 import { decryptTask } from "../../security/encryption/decrypt.js";
 import { DecryptionError } from "../../security/encryption/keyring.js";
+import { RedisRefused } from "./errors.js";
 import { variableKey } from "./keys.js";
 import {
   decodeRunState,
@@ -27,6 +28,8 @@ const MAX_DATA_BYTES = 2 * 1024 * 1024;
 
 /** The placeholder for a value that is too large for a list. */
 const OMITTED = '"(omitted)"';
+/** Holds the name and options that precede a job's data. */
+const ENVELOPE_START_BYTES = 16_384;
 const NO_KEYS: ReadonlySet<string> = new Set();
 
 type DetailLevel = "whole" | "without-stacks" | "without-jobs";
@@ -149,7 +152,22 @@ export class TaskStore extends Keyspace {
     const omitted = new Set(large.map(({ key }) => key));
     const tasks = await this.tasks(states, "without-stacks", undefined, omitted);
     for (const task of tasks) if (large.some(({ id }) => id === task.id)) task.valuesOmitted = true;
+    await this.#addJobNames(tasks.filter(({ id, job }) => job && omitted.has(this.keys.data(id))));
     return tasks;
+  }
+
+  /** For jobs whose envelope was omitted. */
+  async #addJobNames(tasks: readonly Task[]): Promise<void> {
+    if (tasks.length === 0) return;
+    const starts = await runPipeline(this.redis, (pipeline) => {
+      for (const { id } of tasks) pipeline.getrange(this.keys.data(id), 0, ENVELOPE_START_BYTES);
+    }).catch((error: unknown) => {
+      // An ACL that was written for an older release may deny GETRANGE.
+      if (error instanceof RedisRefused) return [];
+      throw error;
+    });
+    for (const [i, { job }] of tasks.entries())
+      if (job !== undefined) job.name = nameInEnvelopeStart(String(starts[i])) ?? job.name;
   }
 
   /**

@@ -172,6 +172,7 @@ test("a list omits large values, and reading a task returns them", async () => {
   expect(small).toMatchObject({ result: "y", job: { data: "y" } });
   expect(small).not.toHaveProperty("valuesOmitted");
   expect(large).toMatchObject({ data: "(omitted)", result: "(omitted)", valuesOmitted: true });
+  expect(large).toMatchObject({ job: { name: "large", id: "1" } });
   expect(digestOf((await mesh.http.task(large.id)).result)).toBe(digestOf(data));
 });
 
