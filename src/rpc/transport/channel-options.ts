@@ -11,6 +11,8 @@ installNodeConnections();
 const { grpc_proxy = "", TASKMESH_USE_PROXY = String(grpc_proxy !== "") } = process.env;
 const USES_PROXY = /^\s*(true|yes|on|1)\s*$/i.test(TASKMESH_USE_PROXY);
 
+export const PING_INTERVAL_MS = 3_000;
+
 /** Options for a channel to a node. gRPC's default limit of 4 MiB is too small for a batch response. */
 export const NODE_CHANNEL_OPTIONS: Partial<ClientOptions> = {
   [NODE_CONNECTION]: 1,
@@ -18,7 +20,7 @@ export const NODE_CHANNEL_OPTIONS: Partial<ClientOptions> = {
   "grpc.max_send_message_length": MAX_MESSAGE_BYTES,
   "grpc.enable_channelz": 0,
   // Pings detect a silently partitioned peer before retransmissions have backed off by more than a few seconds.
-  "grpc.keepalive_time_ms": 3_000,
+  "grpc.keepalive_time_ms": PING_INTERVAL_MS,
   // An idle connection stalls too, if the node sent something during the outage.
   "grpc.keepalive_permit_without_calls": 1,
   "grpc.keepalive_timeout_ms": PING_TIMEOUT_MS,

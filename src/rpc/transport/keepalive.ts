@@ -1,6 +1,6 @@
 // HTTP/2 keepalive that works on slow links. A ping or its acknowledgement can wait behind megabytes of
 // data, so any received byte counts as a sign of life. grpc-js has no such option.
-import type { Http2Session } from "node:http2";
+import type { Http2Session, Http2Stream } from "node:http2";
 import type { Socket } from "node:net";
 import { closeAfterOutage } from "../../platform/network/outage-watch.js";
 import { repeat } from "../../platform/timers/repeat.js";
@@ -66,8 +66,14 @@ export function closeIfSilent(session: Http2Session, socket: Socket, handshakeMs
  */
 export function acknowledgeUploads(session: Http2Session, windowBytes: number): void {
   let last = { bytesRead: 0, bytesWritten: 0, windowBytes };
+  let openStreams = 0;
+  session.on("stream", (stream: Http2Stream) => {
+    openStreams += 1;
+    stream.once("close", () => (openStreams -= 1));
+  });
   const stop = repeat(() => {
-    if (session.destroyed) return;
+    // Most connections of a large fleet have no stream, and reading a socket's counters is slow.
+    if (openStreams === 0 || session.destroyed) return;
     const { bytesRead, bytesWritten } = session.socket;
     const isUploading = bytesRead - last.bytesRead > 1_024 && bytesWritten === last.bytesWritten;
     last = { bytesRead, bytesWritten, windowBytes: last.windowBytes + (isUploading ? 1 : 0) };

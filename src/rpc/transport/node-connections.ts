@@ -13,6 +13,8 @@ import { explainPlaintextFailure, explainTlsFailure, recordAttempt } from "./tls
 
 /** The channel option that selects this behavior. Other channels of the process are not affected. */
 export const NODE_CONNECTION = "taskmesh.node_connection";
+/** A channel option that replaces the ping interval. Its value is a function, which is called after each ping. */
+export const PING_INTERVAL = "taskmesh.ping_interval_ms";
 
 /** Enough for the handshakes on a link with a round trip of several seconds. gRPC then starts again. */
 const DIAL_TIMEOUT_MS = 20_000;
@@ -115,6 +117,9 @@ async function connectToNode(
       });
     const { session } = transport as unknown as { readonly session: Http2Session };
     closeIfSilent(session, secured.socket, performance.now() - startMs);
+    const intervalMs = options[PING_INTERVAL] as (() => number) | undefined;
+    if (intervalMs !== undefined)
+      Object.defineProperty(transport, "keepaliveTimeMs", { get: intervalMs });
     return transport;
   };
   const signal = closingSignalOf(secureConnector);

@@ -9,7 +9,8 @@ import {
 } from "@grpc/grpc-js";
 import { resolveAllInAdvance } from "../../../platform/network/host-addresses.js";
 import { reasonOf, TLS_HINT } from "../../../rpc/transport/call-outcome.js";
-import { NODE_CHANNEL_OPTIONS } from "../../../rpc/transport/channel-options.js";
+import { NODE_CHANNEL_OPTIONS, PING_INTERVAL_MS } from "../../../rpc/transport/channel-options.js";
+import { PING_INTERVAL } from "../../../rpc/transport/node-connections.js";
 import type { ToWorker } from "../../../contract/worker-protocol.js";
 import { problemOf } from "../../../rpc/transport/status.js";
 import { MAX_PEERS } from "../../../rpc/calls/fixed-limits.js";
@@ -58,6 +59,7 @@ const MAX_RESETS_AT_NODE = 6;
 /** Initial backoff after every node has failed. It also doubles. */
 const INITIAL_BACKOFF_MS = 50;
 const MAX_BACKOFF_MS = 1_000;
+const RESTING_PING_INTERVAL_MS = 15_000;
 /** Delay between lookups while no node is known. One in `LOOKUPS_PER_WARNING` failed lookups is logged. */
 const LOOKUP_INTERVAL_MS = 200;
 const LOOKUPS_PER_WARNING = 50;
@@ -229,7 +231,8 @@ export class NodeStream {
       return;
     }
     const { channel = credentials.createInsecure() } = this.#options;
-    const client = this.#standbys.take(node) ?? new Client(node, channel, NODE_CHANNEL_OPTIONS);
+    const options = { ...NODE_CHANNEL_OPTIONS, [PING_INTERVAL]: this.#pingIntervalMs };
+    const client = this.#standbys.take(node) ?? new Client(node, channel, options);
     const connection: Connection = {
       node,
       client,
@@ -254,6 +257,12 @@ export class NodeStream {
     // The others wait for its welcome, because an older node would take their hellos for its own.
     openChannel(connection, first);
   }
+
+  /** Pings would wake a resting process more often than its keepalives do. */
+  readonly #pingIntervalMs = (): number =>
+    this.#connection?.isWelcomed === true && this.#connection.stream.isResting
+      ? RESTING_PING_INTERVAL_MS
+      : PING_INTERVAL_MS;
 
   /** A node has accepted a connection that had timed out. */
   #switchTo(node: string): void {
