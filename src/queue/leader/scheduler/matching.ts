@@ -83,7 +83,7 @@ export function matchTasks(
   };
 
   const hasTasks = pending.queuesWithLines();
-  const slotOffers = workers.offers(policy, undefined, hasTasks);
+  const slotOffers = workers.offers(policy, undefined, hasTasks, Math.min(limit, pending.size));
   fillSlots(slotOffers);
   // A round that finds overdue tasks may stop before every free slot is filled.
   if (credit?.isEnabled === true && pending.size > 0 && overdue.length === 0) {

@@ -1,5 +1,6 @@
 // The leader's view of the workers: what they can run, their free slots, and when a silent one counts as lost.
 // Each leader term has its own directory.
+import { createHash } from "node:crypto";
 import { BUILTIN_TYPE_NAMES, isExternalWorker } from "../../../contract/input/identifiers.js";
 import { DrainTable } from "../../state/drain-table.js";
 import {
@@ -25,6 +26,11 @@ import { FleetPace, type Pace } from "./fleet-pace.js";
 export const LEASE_MARGIN = 0.25;
 /** A worker with a long lease gets no new tasks after this long without a keepalive. */
 const OVERDUE_MS = 1_000;
+
+/** The policy chooses among at least this many idle workers of a kind, however few tasks are pending. */
+const MIN_IDLE_CANDIDATES = 32;
+/** Service times are compared less often in a large fleet, so that an update visits this many workers on average. */
+const WORKERS_COMPARED_PER_UPDATE = 100;
 
 /** For attempts shorter than this, a node's throughput depends mainly on how fast its slots are refilled. */
 const SHORT_ATTEMPT_MS = 50;
@@ -59,6 +65,8 @@ export interface AttachedWorker extends Candidate {
   lastGrantMs: number;
   /** While it pauses its keepalives, when the next one is due. */
   idleUntilMs?: number | undefined;
+  /** Equal for external workers that can run the same tasks. */
+  kind: string;
   /** Whether it was assigned a task since its latest grant, which makes its next keepalive due. */
   hasNewTasks?: boolean;
   /** Whether it starts every task under a permit. Undefined before its first lease in this term. */
@@ -81,9 +89,11 @@ export class WorkerDirectory {
   readonly #termStartMs: number;
   readonly #handoverMs: number;
   readonly #drains: Pick<DrainTable, "isDrained">;
+  /** In a large fleet, the least recently assigned come first. */
   readonly #workers = new Map<string, AttachedWorker>();
   readonly #serviceTimes = new ServiceTimes();
   readonly #pace = new FleetPace();
+  #updatesSinceComparison = 0;
 
   /**
    * All times are monotonic, so that a wall clock jump cannot expire a lease.
@@ -118,6 +128,7 @@ export class WorkerDirectory {
     const existing = this.#workers.get(hello.nodeId);
     const attachment = {
       hello,
+      kind: kindOf(hello),
       isFallbackFor: this.#fallbackOf(hello),
       connected: true,
       leased: false,
@@ -250,15 +261,21 @@ export class WorkerDirectory {
   /**
    * The nodes that accept work now, each with the slots that it may fill, plus its prefetch credit if given.
    * @param hasTasks omits the workers that serve no such queue, which in an application with many queues is most
+   * @param maxTasks omits the workers of a kind once each of these tasks could get an idle one
    */
   offers(
     policy: Pick<BalancerPolicy, "shareOf">,
     creditOf?: (worker: AttachedWorker) => number,
     hasTasks: (queue: string) => boolean = () => true,
+    maxTasks = Infinity,
   ): SlotOffer[] {
     const recentPerShare = this.#recentPerShare(policy);
     const offers: SlotOffer[] = [];
+    const maxIdle = Math.max(MIN_IDLE_CANDIDATES, maxTasks);
+    const idleByKind = new Map<string, number>();
     for (const worker of this.#workers.values()) {
+      const idleCount = idleByKind.get(worker.kind) ?? 0;
+      if (idleCount >= maxIdle) continue;
       const { queues } = worker.hello;
       if ((queues.length > 0 && !queues.some(hasTasks)) || !this.acceptsWork(worker)) continue;
       // Without a fresh permit, it would return a prefetched task.
@@ -269,7 +286,9 @@ export class WorkerDirectory {
       const excess = excessAssignments(worker, policy.shareOf(worker), recentPerShare);
       const heldBack = Math.min(excess, capacity * (1 - MIN_SLOT_SHARE));
       const freeSlots = Math.ceil(capacity - heldBack) - worker.running;
-      if (freeSlots > 0) offers.push({ worker, freeSlots });
+      if (freeSlots <= 0) continue;
+      offers.push({ worker, freeSlots });
+      if (worker.running === 0) idleByKind.set(worker.kind, idleCount + 1);
     }
     return offers;
   }
@@ -335,6 +354,9 @@ export class WorkerDirectory {
       worker.recentAssignments *= ASSIGNMENT_DECAY;
       worker.updatesSinceReport += 1;
     }
+    this.#updatesSinceComparison += 1;
+    if (this.#updatesSinceComparison * WORKERS_COMPARED_PER_UPDATE < this.#workers.size) return;
+    this.#updatesSinceComparison = 0;
     const connected = [...this.#workers.values()].filter((worker) => worker.connected);
     this.#serviceTimes.compare(connected.map(({ serviceTimes }) => serviceTimes));
   }
@@ -346,6 +368,9 @@ export class WorkerDirectory {
     if (delta < 0) return;
     worker.recentAssignments += 1;
     worker.hasNewTasks = true;
+    if (this.#workers.size <= MIN_IDLE_CANDIDATES) return;
+    this.#workers.delete(id);
+    this.#workers.set(id, worker);
   }
 
   /** Removes from every node the example types that an application has taken over. */
@@ -426,4 +451,12 @@ function excessAssignments(
   // The node finished nothing for a whole statistics interval, so its current attempts are not short.
   if (worker.updatesSinceReport > 1) return 0;
   return Math.max(0, worker.recentAssignments - share * recentPerShare);
+}
+
+/** Each node is a kind of its own, because weights and example handlers depend on the node. */
+function kindOf({ nodeId, types, heldTypes, fallback, labels, queues }: WorkerHello): string {
+  if (!isExternalWorker(nodeId)) return nodeId;
+  // A digest is quicker to compare than up to a thousand types.
+  const capabilities = JSON.stringify([types, heldTypes, fallback, labels, queues]);
+  return createHash("sha256").update(capabilities).digest("base64");
 }

@@ -147,3 +147,51 @@ describe("a silent node with an open stream", () => {
     expect(freeSlots(directory)).toBe(4);
   });
 });
+
+describe("in a fleet of 1,000", () => {
+  const policy = { shareOf: () => 1 };
+
+  function createFleet(): WorkerDirectory {
+    const directory = new WorkerDirectory(LEASE_MS, 0, 0);
+    for (let number = 0; number < 1_000; number += 1) {
+      const nodeId = `pod~${String(number).padStart(16, "0")}`;
+      directory.attach({ ...hello, nodeId, labels: number === 999 ? ["gpu"] : [] }, 0, 0);
+      directory.recordGrant(nodeId, 0);
+    }
+    return directory;
+  }
+
+  test("only as many idle workers of each kind offer slots as the tasks can use", () => {
+    const directory = createFleet();
+    const labelsOffered = (tasks: number) =>
+      directory
+        .offers(policy, undefined, undefined, tasks)
+        .map(({ worker }) => worker.hello.labels);
+
+    expect(labelsOffered(1)).toEqual([...Array.from({ length: 32 }, () => []), ["gpu"]]);
+    expect(labelsOffered(500)).toHaveLength(501);
+  });
+
+  test("every worker gets its turn", () => {
+    const directory = createFleet();
+    const assigned = new Set<string>();
+
+    for (let task = 0; task < 1_000; task += 1) {
+      const id = directory.offers(policy, undefined, undefined, 1)[0]?.worker.id ?? "";
+      assigned.add(id);
+      directory.adjustRunning(id, 1);
+      directory.adjustRunning(id, -1);
+    }
+
+    expect(assigned.size).toBe(1_000);
+  });
+
+  test("busy workers do not take the place of idle ones", () => {
+    const directory = createFleet();
+    for (const worker of [...directory.all()].slice(0, 990)) worker.running = 1;
+
+    const offers = directory.offers(policy, undefined, undefined, 1);
+
+    expect(offers.filter(({ worker }) => worker.running === 0)).toHaveLength(10);
+  });
+});
