@@ -287,7 +287,7 @@ def _pack(payload: str | bytes) -> str:
     if len(text) > MAX_VALUE_BYTES:
         raise EncodeError(
             f"the result has {len(text)} bytes after compression, and a taskmesh result_backend "
-            f"stores at most {MAX_VALUE_BYTES}: store the value elsewhere and use a reference"
+            f"stores at most {MAX_VALUE_BYTES}: store the value elsewhere and return a reference"
         )
     return text
 
