@@ -58,6 +58,7 @@ def test_task_info_equals_the_http_response() -> None:
     def matches(id: str) -> bool:
         expected = {
             "payload_hidden": False,
+            "values_omitted": False,
             "suspension": None,
             "progress_data": None,
             "error_code": None,
@@ -100,7 +101,7 @@ def test_every_submission_field_has_an_option() -> None:
         "detached",
         "within",
     }
-    without_option |= {"accepts_unknown_type", "matches_finished"}
+    without_option |= {"accepts_unknown_type", "matches_finished", "large_data"}
     assert sent == wire_fields - without_option
 
 

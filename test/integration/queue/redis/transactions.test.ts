@@ -2,6 +2,7 @@
 import { describe, expect, it } from "vitest";
 import type { TaskRange } from "../../../../src/gen/mesh/v1/query.js";
 import { KeyScope, TaskState, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
+import type { WatchTasksResponse } from "../../../../src/gen/mesh/v1/task_service.js";
 import { OnChildFailure, type Transaction } from "../../../../src/gen/mesh/v1/transaction.js";
 import { RedisApplier } from "../../../../src/queue/redis/apply/applier.js";
 import { EventReader, EventsGone } from "../../../../src/queue/redis/event-reader.js";
@@ -469,7 +470,7 @@ describe("limits", () => {
     const { redis, log } = mesh.store;
     const applier = new RedisApplier({ redis, keys: log.keys, maxEventBytes: () => 17 * MEBIBYTE });
     Object.assign(log, { applier });
-    const notices = [];
+    const notices: WatchTasksResponse[] = [];
     for (const n of range(10)) {
       await mesh.run([change.list(n)]);
       const changes = [change.publish("done", { subject: taskRef(idOf(n)), withResult: true })];
