@@ -57,11 +57,9 @@ class Fleet {
     const { workers, rate } = this.#options;
     const { mesh } = this.#system;
     const nodes = (await mesh.http.cluster()).members.map(({ address }) => address);
-    const settings = {
-      nodes,
-      queue: "jobs",
-      ...mesh.credentials,
-    };
+    // As with the connection string from `init`, a worker has a token and no certificate.
+    const credentials = { token: mesh.credentials.token, tls: { ca: mesh.clientFiles?.ca } };
+    const settings = { nodes, queue: "jobs", ...credentials };
     const bundle = await bundlePods();
     for (const pods of [...this.#pods, this.#producer]) await pods.start(bundle, settings);
     await sleep(SETTLE_MS);
@@ -117,7 +115,7 @@ class Fleet {
     ]);
   }
 
-  /** Starts or replaces every worker, evenly over `durationMs` if the machine can keep up. */
+  /** Starts or replaces every worker, evenly over `durationMs`. */
   async #inBatches(kind: "start" | "replace", durationMs: number): Promise<void> {
     const { workers, processes } = this.#options;
     const startMs = performance.now();
@@ -213,6 +211,7 @@ class Fleet {
     await this.#inBatches("replace", 1_000 * DEPLOY_SECONDS.paced);
     this.#add(workload, "duration, s", (performance.now() - startMs) / 1_000, DEPLOY_SECONDS.limit);
     await this.#waitForFleet();
+    this.#add(workload, "until every worker is active, s", (performance.now() - startMs) / 1_000);
     this.#add(workload, "elections", (await http.cluster()).term - term, 0);
   }
 
@@ -280,7 +279,7 @@ const command = benchmark("fleet", "A deploy and a leader crash with a large fle
     // The nodes and the workers inherit it.
     if (options.profile !== undefined) Object.assign(process.env, profilingEnv(options.profile));
     const settings = { redisSync: "everysec", concurrency: 1, workers: 3 } as const;
-    const system = await Taskmesh.start(settings, {}, { tls: true });
+    const system = await Taskmesh.start(settings, {}, { tls: true, tokens: true });
     const fleet = new Fleet(options, system);
     try {
       await fleet.measure();

@@ -72,7 +72,9 @@ async function handle(request: PodRequest): Promise<object> {
     case "replace":
       // As in a rolling deploy, the old workers finish their jobs while the next ones start.
       for (const old of workers.splice(0, request.count)) void old.stop(TIMEOUT_MS);
-      return handle({ kind: "start", count: request.count });
+      // It does not wait for the mesh, so a slow node gets no relief.
+      void handle({ kind: "start", count: request.count });
+      return {};
     case "add":
       // A job that cannot be added ends the process, and with it the benchmark.
       void client.submit(TYPE, request.data, { queue });

@@ -67,11 +67,12 @@ export class Taskmesh implements QueueSystem {
   /**
    * @param worker overrides for the config's `worker` section
    * @param tls whether to use TLS on all connections except those to Redis
+   * @param tokens whether every call needs a token, which only `mesh.http` sends
    */
   static async start(
     settings: Settings,
     worker: Readonly<Record<string, unknown>> = {},
-    { name = "taskmesh", tls = false, entry = cliEntry } = {},
+    { name = "taskmesh", tls = false, tokens = false, entry = cliEntry } = {},
   ): Promise<Taskmesh> {
     const { concurrency, workers, env } = settings;
     const redis = await startRedis(settings);
@@ -79,6 +80,7 @@ export class Taskmesh implements QueueSystem {
       const mesh = await MeshProcess.start({
         nodes: workers,
         tls,
+        tokens,
         entry,
         config: {
           log: { level: "error", format: "json" },

@@ -158,16 +158,12 @@ test("the newest BullMQ's telemetry counts the same added jobs as on Redis", asy
       orphan,
     ]);
     const beforeFailure = added;
-    // The first nine fill a transaction. The mesh rejects the length of the last job's ID, and Redis the type of its key.
+    // The first nine fill a transaction. The mesh rejects the last job's size, and Redis the type of its key.
     const large = { name: "large", data: "x".repeat(1_000_000) };
-    const rejected = {
-      name: "rejected",
-      data: {},
-      opts: { jobId: "x".repeat(4_097), delay: 60_000 },
-    };
+    const rejected = { name: "x".repeat(17_000_000), data: {}, opts: { delay: 60_000 } };
     if (factory === undefined) await (await queue.client).set(queue.toKey("delayed"), "");
     const failing = queue.addBulk([...Array.from({ length: 9 }, () => large), rejected]);
-    await expect(failing).rejects.toThrow(/WRONGTYPE|characters/);
+    await expect(failing).rejects.toThrow(/WRONGTYPE|bytes/);
     return [beforeFailure, added, await queue.getWaitingCount()];
   };
   expect(await count()).toEqual([11, 20, 20]);
