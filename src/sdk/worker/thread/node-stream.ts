@@ -48,6 +48,8 @@ const DELAYED_STEP_FACTOR = 1.5;
  * machines, all nodes are equally slow and each new stream adds load.
  */
 const MAX_TIMEOUT_MS = 5_000;
+/** The most that a large fleet adds to the timeout of a worker without tasks. */
+const MAX_PATIENCE_MS = 24_000;
 /** The timeout resets once a stream has lasted this long. */
 const TIMEOUT_RESET_MS = 30_000;
 /** Leases wait behind large messages, which are expected to travel at least this fast: 512 kbit/s. */
@@ -404,8 +406,9 @@ export class NodeStream {
       : Math.min(MAX_TIMEOUT_MS, ms * 2 ** this.#timeoutCount);
     const firstMs = connection.isWelcomed ? leaseMs : Math.min(connectMs, leaseMs);
     connection.extensionMs = leaseMs - firstMs;
-    // An election delays every node equally, and must not make a large fleet reconnect.
-    const patienceMs = connection.isWelcomed ? this.#patienceMs : 0;
+    // An election delays every node equally, and must not make a large fleet reconnect. If the fleet's handshakes are
+    // what slows the nodes down, only a growing wait lets them recover.
+    const patienceMs = Math.min(MAX_PATIENCE_MS, this.#patienceMs * 2 ** this.#timeoutCount);
     this.#scheduleTimeoutStep(connection, (patienceMs + firstMs) / TIMEOUT_STEPS, 0);
   }
 
@@ -435,8 +438,6 @@ export class NodeStream {
         connection.extensionMs = 0;
         return;
       }
-      // The members have had their wait.
-      this.#reconnectMs.clear();
       if (hasConnected) this.#rotation.markReached(connection.node);
       if (!this.#rotation.isUnconfirmed(connection.node)) this.#timeoutCount += 1;
       this.#failOver(
@@ -494,7 +495,6 @@ export class NodeStream {
     const next = isReset && this.#failures <= MAX_RESETS_AT_NODE ? connection.node : undefined;
     // When a node fails, the workers with tasks reconnect first, and the others spread out their handshakes.
     const spreadMs = this.#patienceMs * this.#options.random();
-    this.#reconnectMs.clear();
     const connect = (): void => this.#connect(next);
     if (spreadMs > 0) this.#reconnect = connect;
     clearTimeout(this.#timer);

@@ -182,6 +182,41 @@ test("a worker without tasks waits for its turn to reconnect, and one with a tas
   expect([waitsMs.get("idle"), waitsMs.get("busy")]).toEqual([2_970 + 99.5, 99.5]);
 });
 
+test("a worker without tasks in a large fleet waits longer for each node that grants no lease", async () => {
+  const reconnectMs = 100;
+  const server = new Server();
+  let streams = 0;
+  const work = (stream: ServerDuplexStream<WorkRequest, WorkResponse>): void => {
+    stream.on("error", () => undefined);
+    const welcome = { ...WorkerWelcome.decode(new Uint8Array()), leaseMs: 20 };
+    stream.write({ kind: { $case: "welcome", value: welcome } });
+    const lease = { sequence: 1, leaseMs: 20, term: 1, index: 1, reconnectMs };
+    if ((streams += 1) === 1) stream.write({ kind: { $case: "lease", value: lease } });
+  };
+  server.addService(ExternalWorkerServiceService, { work });
+  cleanups.push(() => server.forceShutdown());
+  const bind = promisify(server.bindAsync.bind(server));
+  const address = `127.0.0.1:${await bind("127.0.0.1:0", ServerCredentials.createInsecure())}`;
+  const directory = { records: () => [{ id: "n1", address }], formation: undefined };
+  const stream = new NodeStream({ directory, channel: undefined, random: () => 0 });
+  const waitsMs: number[] = [];
+  let welcomedAtMs = 0;
+  const member = {
+    hello: () => ExternalWorkerHello.decode(new Uint8Array()),
+    onMessage: () => undefined,
+    onWelcome: () => (welcomedAtMs = performance.now()),
+    onStreamFailed: () => waitsMs.push(performance.now() - welcomedAtMs),
+    onDisconnected: () => undefined,
+  } as unknown as StreamMember;
+  cleanups.push(() => stream.remove(member));
+
+  stream.add(member);
+
+  await waitFor("five streams have timed out", () => waitsMs.length >= 5);
+  // A slow machine only lengthens the wait.
+  expect(waitsMs[4]).toBeGreaterThan(15 * reconnectMs);
+});
+
 test("a worker stays on one node if all nodes are equally slow", async () => {
   const addresses = [await startNode(SLOW_RESPONSE_MS), await startNode(SLOW_RESPONSE_MS)];
   let longestStreak = 0;
