@@ -1,6 +1,7 @@
 // The composition root of a node, which connects Raft, the queue, the worker, Redis and gRPC. Data flows one
 // way: a command is proposed, committed and applied, and then its changes are published.
 import type { SupervisorAdvice, SupervisorProblem } from "../../contract/fitness.js";
+import { VERSION_7 } from "../../contract/input/mesh-versions.js";
 import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import type { RaftNode } from "../../raft/index.js";
 import { detachedContext } from "../api/forwarding/forwarding.js";
@@ -293,13 +294,13 @@ function createExternalWorkers(
       spans?.trackTasks(found.values());
       return found;
     },
-    link: (agent, hello, isShared) =>
+    link: (agent, hello) =>
       new LeaderLink({
         ...{ agent, hello, caller, sessions },
         leadership: () => leadership.leadership(),
         credentials: peerCredentials,
         sharesConnection: true,
-        sharedStream: () => (isShared() ? sharedStream : undefined),
+        sharedStream: () => (machine.version.active >= VERSION_7 ? sharedStream : undefined),
       }),
   });
 }

@@ -64,11 +64,7 @@ export interface ExternalWorkerOptions extends Omit<
   readonly table: Pick<AssignmentTable, "get" | "ofNode">;
   /** Newest entry that the table knows. */
   readonly appliedIndex: () => number;
-  readonly link: (
-    agent: LinkedAgent,
-    hello: () => WorkerHello,
-    isShared: () => boolean,
-  ) => WorkerLink;
+  readonly link: (agent: LinkedAgent, hello: () => WorkerHello) => WorkerLink;
   /** Whether the mesh version lets workers share streams. */
   readonly supportsSharing: () => boolean;
   /** Converts the worker's hello for the leader. */
@@ -132,11 +128,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
       handBack: (runningAttempt) =>
         this.#unsentReports.add(handBackReport(runningAttempt, UNSTARTED)),
     });
-    this.#link = options.link(
-      this,
-      () => options.toLeaderHello(this.#hello),
-      () => this.#isShared,
-    );
+    this.#link = options.link(this, () => options.toLeaderHello(this.#hello));
   }
 
   /** Identifies its stream, which other workers may share. */

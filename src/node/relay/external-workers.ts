@@ -39,7 +39,7 @@ export interface ExternalWorkersOptions extends Pick<
   readonly longLeaseMs: number;
   readonly fastTakeover: boolean;
   readonly machine: Pick<QueueMachine, "table" | "definitions" | "appliedIndex" | "version">;
-  /** host:port of every member. */
+  /** host:port of this node, and then of the other members. */
   readonly addresses: () => readonly string[];
 }
 
@@ -98,7 +98,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
         leaseMs,
         stream: this.#streams.get(worker.stream)?.number,
       }),
-      welcome: () => this.#welcome(id, leaseMs),
+      welcome: () => this.#welcome(id, leaseMs, this.#streams.get(worker.stream)?.number),
       onClose: () => {
         if (this.#workers.get(id) === worker) this.#workers.delete(id);
         this.#workersAhead.delete(worker);
@@ -200,8 +200,11 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     return isForeign ? { ...hello, seenIndex: 0 } : hello;
   }
 
-  #welcome(workerId: string, longLeaseMs: number | undefined): WorkerWelcome {
+  #welcome(workerId: string, longLeaseMs: number | undefined, stream = 0): WorkerWelcome {
     const { nodeId, leaseMs, fastTakeover, meshId, addresses } = this.#options;
+    // If this node fails, a worker tries the others in order. The order varies, so that they share the workers.
+    const [own = "", ...others] = addresses();
+    const first = stream % Math.max(1, others.length);
     return {
       workerId,
       leaseMs,
@@ -209,7 +212,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
       fastTakeover,
       nodeId,
       meshId,
-      nodes: [...addresses()],
+      nodes: [own, ...others.slice(first), ...others.slice(0, first)],
     };
   }
 

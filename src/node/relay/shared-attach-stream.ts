@@ -1,5 +1,5 @@
-// A follower's one stream to the leader for the workers that share their own streams. Keepalives that arrive in one
-// message are then relayed in one message.
+// A follower's one stream to the leader for all its external workers. Messages that arrive together are relayed in one,
+// and a change of leader opens one stream instead of hundreds, which would stall the follower into another election.
 import type { Client } from "@grpc/grpc-js";
 import {
   type AttachRequest,

@@ -1,7 +1,11 @@
 // Tests external workers on a real three-node mesh whose nodes do not handle their task types.
-import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { Channel } from "@grpc/grpc-js";
+import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { createWorker, NonRetryableError, type Worker } from "taskmesh/worker";
 import type { Concurrency, MeshAddress, LogLine, WorkerOptions } from "taskmesh/worker";
+import { WorkerServiceService } from "../../../src/gen/mesh/v1/worker_service.js";
+import { SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
+import { RawWorker } from "../../support/raw-worker.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 
@@ -50,6 +54,27 @@ describe("an external worker", () => {
         result: { greeting: "Hello, Ada" },
       });
     }
+  });
+
+  test("shares a follower's stream to the leader with the other workers there", async () => {
+    await waitFor("the mesh is upgraded", () => mesh.http.supportsVersion(SUPPORTED_VERSION));
+    const [follower = ""] = await mesh.followers();
+    const createCall = vi.spyOn(Channel.prototype, "createCall");
+    onTestFinished(() => createCall.mockRestore());
+
+    for (let number = 0; number < 20; number += 1) {
+      const worker = new RawWorker(mesh.addressOf(follower), () => undefined);
+      onTestFinished(() => worker.close());
+      worker.hello({ name: `pod-${number}`, types: ["pod"], longLeaseMs: 0 });
+    }
+
+    const pods = async () => (await mesh.http.workers()).filter(({ id }) => id.startsWith("pod-"));
+    await waitFor("the leader has every worker", async () => (await pods()).length === 20);
+    const paths = createCall.mock.calls.map(([path]) => path as string);
+    // An election on a busy machine adds a stream for each node and one for the workers.
+    expect(paths.filter((path) => path === WorkerServiceService.attach.path).length).toBeOneOf([
+      1, 2, 3, 4,
+    ]);
   });
 
   test("gives handlers the same context as a node: attempt, fence, log, progress and signal", async () => {

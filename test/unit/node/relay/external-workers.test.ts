@@ -103,7 +103,7 @@ function setUpNode(addresses = ["127.0.0.1:1"]) {
     const stream = new FakeStream();
     stream.allowedQueues = allowedQueues;
     const baseHello = { ...ExternalWorkerHello.decode(new Uint8Array()), attachment: 1, ...hello };
-    const fullHello = { ...baseHello, name: "mailer", session: SESSION, slots: 4 };
+    const fullHello = { ...baseHello, name: hello.name ?? "mailer", session: SESSION, slots: 4 };
     const relay = workers.connect(fullHello, stream);
     stream.receive = (message) => relay.onMessage(message);
     stream.written = () => relay.onWritten();
@@ -345,5 +345,17 @@ test("repeats the welcome only if the set of addresses has changed", () => {
 
   addresses[1] = "b:2";
   workers.announceAddresses();
-  expect(stream.sent.slice(1)).toMatchObject([{ value: { nodes: ["c:1", "b:2", "a:1"] } }]);
+  expect(stream.sent.slice(1)).toMatchObject([{ value: { nodes: ["c:1", "a:1", "b:2"] } }]);
+});
+
+test("gives its workers different nodes to try first if it fails", () => {
+  const { connect } = setUpNode(["own:1", "a:1", "b:1"]);
+
+  const welcomes = ["one", "two", "three"].map((name) => connect({ name }).sent[0]);
+
+  expect(welcomes).toMatchObject([
+    { value: { nodes: ["own:1", "b:1", "a:1"] } },
+    { value: { nodes: ["own:1", "a:1", "b:1"] } },
+    { value: { nodes: ["own:1", "b:1", "a:1"] } },
+  ]);
 });
