@@ -91,6 +91,8 @@ export class WorkerDirectory {
   readonly #drains: Pick<DrainTable, "isDrained">;
   /** In a large fleet, the least recently assigned come first. */
   readonly #workers = new Map<string, AttachedWorker>();
+  /** The mesh's own nodes, which alone have example handlers. */
+  readonly #nodes: AttachedWorker[] = [];
   readonly #serviceTimes = new ServiceTimes();
   readonly #pace = new FleetPace();
   #updatesSinceComparison = 0;
@@ -152,6 +154,7 @@ export class WorkerDirectory {
       serviceTimes: new NodeServiceTimes(),
     };
     this.#workers.set(hello.nodeId, worker);
+    if (!isExternalWorker(worker.id)) this.#nodes.push(worker);
     return worker;
   }
 
@@ -167,7 +170,7 @@ export class WorkerDirectory {
 
   #isExample(type: string): boolean {
     if (!BUILTIN_TYPE_NAMES.includes(type)) return false;
-    for (const { hello } of this.#workers.values()) {
+    for (const { hello } of this.#nodes) {
       if (hello.examples?.types.includes(type) === true && hello.types.includes(type)) return true;
     }
     return false;
@@ -375,7 +378,7 @@ export class WorkerDirectory {
 
   /** Removes from every node the example types that an application has taken over. */
   retireExamples(isTakenOver: (type: string) => boolean): void {
-    for (const worker of this.#workers.values()) {
+    for (const worker of this.#nodes) {
       const { hello } = worker;
       const retired = hello.examples?.types.filter(isTakenOver) ?? [];
       if (retired.length === 0) continue;
