@@ -105,6 +105,27 @@ def test_a_long_task_keeps_its_witness_and_sends_progress_without_keepalives(nod
         node.end("task")
 
 
+def test_a_worker_rests_after_a_lone_task_but_not_after_two_in_a_row(node, monkeypatch):
+    monkeypatch.setattr("taskmesh.worker.worker.STEADY_AFTER_SECONDS", 600)
+    node.idle_ms, app = NEVER_MS, App()
+    app.task(name="noop")(lambda: None)
+
+    def run(id):
+        node.assign(id, "noop")
+        node.report(id)
+        node.end(id)
+
+    with running(app) as worker:
+        eventually("it has slowed down", lambda: worker._is_resting)
+        run("first")
+        eventually("it has slowed down again", lambda: worker._is_resting)
+        run("second")
+        node.round_trips()
+        node.round_trips()
+
+        assert not worker._is_resting
+
+
 def test_an_idle_worker_waits_for_its_turn_to_reconnect_unless_its_status_changes(
     node, monkeypatch
 ):

@@ -38,8 +38,10 @@ import { describeFailure } from "../../../worker/attempts/outcome.js";
 
 /** Time allowed for the last stream to close cleanly. */
 const CLOSE_GRACE_MS = 50;
-/** A worker keeps its permit fresh for this long after a task has arrived, because another may follow. */
+/** A worker whose tasks arrive within this time of each other keeps its permit fresh for as long. */
 const STEADY_AFTER_MS = 1_000;
+/** A lone task needs only one permit. In a large fleet, most tasks are. */
+const STEADY_AFTER_LONE_TASK_MS = 100;
 const REPORTED_STALL_MS = 1_000;
 const STUCK_LOG_INTERVAL_MS = 60_000;
 const STDERR_FD = 2;
@@ -99,8 +101,9 @@ export class MeshWorker {
   #isAsleep = false;
   /** Set while the witnesses are waking. */
   #witnessesAwake: Promise<void> | undefined;
-  /** When it last got a task, or its capacity changed. */
-  #activeAtMs = Number.NEGATIVE_INFINITY;
+  /** Until when it keeps its permit fresh, after a task or a change of capacity. */
+  #activeUntilMs = Number.NEGATIVE_INFINITY;
+  #assignedAtMs = Number.NEGATIVE_INFINITY;
   #channel: LeaderChannel | undefined;
   /** Fixed by the first welcome that includes it, because nodes may have different defaults. */
   #longLeaseMs: number | undefined;
@@ -131,7 +134,9 @@ export class MeshWorker {
             this.#handleLease(message.value);
             break;
           case "assignments": {
-            this.#markActive();
+            const isLone = performance.now() - this.#assignedAtMs > STEADY_AFTER_MS;
+            this.#assignedAtMs = performance.now();
+            this.#markActive(isLone ? STEADY_AFTER_LONE_TASK_MS : STEADY_AFTER_MS);
             options.onAssignments?.(message.value);
             const { tasks } = message.value;
             const changes = this.#tasks.recordAssigned(this.#name, tasks, Date.now());
@@ -293,7 +298,7 @@ export class MeshWorker {
   /** Undefined while the worker needs a fresh permit, or waits for the mesh. */
   #paceRequest(): Pick<WorkerKeepalive, "idle" | "steady"> | undefined {
     const { application, mayIdle } = this.#options;
-    if (this.#draining || performance.now() - this.#activeAtMs < STEADY_AFTER_MS) return undefined;
+    if (this.#draining || performance.now() < this.#activeUntilMs) return undefined;
     if (!application.runsAll(this.#tasks.held())) return undefined;
     const isIdle =
       this.#tasks.size === 0 && !this.#group.isShared(this.#member) && mayIdle?.() === true;
@@ -314,8 +319,8 @@ export class MeshWorker {
     else void this.#witnessesAwake.then(apply);
   }
 
-  #markActive(): void {
-    this.#activeAtMs = performance.now();
+  #markActive(forMs = STEADY_AFTER_MS): void {
+    this.#activeUntilMs = Math.max(this.#activeUntilMs, performance.now() + forMs);
     if (!this.#isResting) return;
     this.#isResting = false;
     this.#setAsleep(false);

@@ -72,8 +72,10 @@ MIN_LEASE_SECONDS, MAX_LEASE_SECONDS = 0.1, 3600
 #: How long the first tasks wait for a presence stream, without which a crash would go unnoticed.
 FIRST_WITNESS_SECONDS = 1.0
 CHECK_SECONDS = 0.25
-#: The permit is kept fresh for this long after a task has arrived, because another may follow.
+#: A worker whose tasks arrive within this time of each other keeps its permit fresh for as long.
 STEADY_AFTER_SECONDS = 1.0
+#: A lone task needs only one permit. In a large fleet, most tasks are.
+STEADY_AFTER_LONE_SECONDS = 0.1
 #: Older nodes keep assigning to a stuck worker, so returning tasks immediately would be a hot loop.
 RETURN_INTERVAL_SECONDS = 2.0
 MAX_STUCK_CHARACTERS = 256
@@ -198,8 +200,9 @@ class Worker:
         self._fast_takeover = fast_takeover
         self._presence: Presence | None = None
         self._awaits_witness = False
-        #: When it last got a task, or its status changed.
-        self._active_at = -math.inf
+        #: Until when it keeps its permit fresh, after a task or a change of status.
+        self._active_until = -math.inf
+        self._assigned_at = -math.inf
         #: The leader has slowed its keepalives, so it has no permit.
         self._is_resting = False
         #: Clear while it rests and has no tasks. It then needs no witnesses and no periodic checks.
@@ -307,8 +310,8 @@ class Worker:
         self._stream.hello_changed()
         self._mark_active()
 
-    def _mark_active(self) -> None:
-        self._active_at = time.monotonic()
+    def _mark_active(self, seconds: float = STEADY_AFTER_SECONDS) -> None:
+        self._active_until = max(self._active_until, time.monotonic() + seconds)
         if self._is_resting:
             self._follow_pace(None)
             self._send_keepalive()
@@ -317,7 +320,7 @@ class Worker:
         """Whether it needs no fresh permit, and waits for nothing from the mesh."""
         if self._is_stopping or self._registration.stuck:
             return False
-        if time.monotonic() - self._active_at < STEADY_AFTER_SECONDS:
+        if time.monotonic() < self._active_until:
             return False
         return all(one.is_running and one.has_started for one in self._attempts.values())
 
@@ -455,7 +458,9 @@ class Worker:
             case "lease":
                 self._on_lease_grant(message.lease)
             case "assignments":
-                self._mark_active()
+                is_lone = time.monotonic() - self._assigned_at > STEADY_AFTER_SECONDS
+                self._assigned_at = time.monotonic()
+                self._mark_active(STEADY_AFTER_LONE_SECONDS if is_lone else STEADY_AFTER_SECONDS)
                 for task in message.assignments.tasks:
                     self._on_assignment(task)
                 self._start_waiting()
