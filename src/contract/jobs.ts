@@ -173,7 +173,7 @@ export function splitEnvelope(text: string): { fields: Fields; data: string } | 
   return fields === undefined ? undefined : { fields: fieldsOf(fields), data };
 }
 
-/** The job's name in the start of an envelope with long data, unless that is encrypted. */
+/** The job's name in the start of an envelope with long data. */
 export function nameInEnvelopeStart(text: string): string | undefined {
   const end = text.indexOf(DATA_LENGTH);
   const { name } = fieldsOf(end < 0 ? undefined : tryParse(`${text.slice(0, end)}}`));

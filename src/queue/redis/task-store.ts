@@ -6,6 +6,7 @@ import {
   type Task,
   type TaskDefinition,
 } from "../../gen/mesh/v1/task.js";
+import { isEncrypted } from "../../security/encryption/cipher.js";
 import { decryptTask } from "../../security/encryption/decrypt.js";
 import { DecryptionError } from "../../security/encryption/keyring.js";
 import { RedisRefused } from "./errors.js";
@@ -30,6 +31,9 @@ const MAX_DATA_BYTES = 2 * 1024 * 1024;
 const OMITTED = '"(omitted)"';
 /** Holds the name and options that precede a job's data. */
 const ENVELOPE_START_BYTES = 16_384;
+/** Includes the nonce, which changes if the data is edited. */
+const CIPHERTEXT_HEADER_LENGTH = 40;
+const MAX_CACHED_NAMES = 1_000;
 const NO_KEYS: ReadonlySet<string> = new Set();
 
 type DetailLevel = "whole" | "without-stacks" | "without-jobs";
@@ -38,6 +42,8 @@ type DetailLevel = "whole" | "without-stacks" | "without-jobs";
 type StoredProgress = ReadonlyMap<string, string>;
 
 export class TaskStore extends Keyspace {
+  readonly #jobNames = new Map<string, string>();
+
   /** The stored states, with null for unknown IDs. */
   async encodedStates(ids: readonly string[]): Promise<(Buffer | null)[]> {
     return readValues(
@@ -166,8 +172,25 @@ export class TaskStore extends Keyspace {
       if (error instanceof RedisRefused) return [];
       throw error;
     });
-    for (const [i, { job }] of tasks.entries())
-      if (job !== undefined) job.name = nameInEnvelopeStart(String(starts[i])) ?? job.name;
+    for (const [i, task] of tasks.entries()) {
+      const start = String(starts[i]);
+      const name = isEncrypted(start)
+        ? await this.#encryptedJobName(task, start)
+        : nameInEnvelopeStart(start);
+      if (task.job !== undefined && name !== undefined) task.job.name = name;
+    }
+  }
+
+  /** Only a whole ciphertext can be authenticated. The name is cached, because the dashboard polls its lists. */
+  async #encryptedJobName(task: Task, start: string): Promise<string | undefined> {
+    const key = `${task.id} ${start.slice(0, CIPHERTEXT_HEADER_LENGTH)}`;
+    const cached = this.#jobNames.get(key);
+    if (cached !== undefined) return cached;
+    const data = (await this.#texts("data", [task.id])).get(task.id) ?? "";
+    const name = nameInEnvelopeStart(decryptTask({ ...task, data }, this.keyring).data);
+    if (this.#jobNames.size >= MAX_CACHED_NAMES) this.#jobNames.clear();
+    if (name !== undefined) this.#jobNames.set(key, name);
+    return name;
   }
 
   /**
