@@ -132,6 +132,9 @@ export interface Draft {
   readonly submit: (placement: Placement | undefined) => Change;
 }
 
+const AS_STRING =
+  "which is stored as a string because of an unsafe integer, a lone surrogate or deep nesting";
+
 /**
  * Unlike BullMQ, the mesh rejects JSON that other languages would misread, such as an integer above 2^53. Such data
  * is stored as a string.
@@ -142,15 +145,18 @@ export function encodeEnvelope(envelope: Envelope, data: string): string {
   if (head.includes(":null"))
     head = JSON.stringify(envelope, (_, value: unknown) => value ?? undefined).slice(0, -1);
   const text = joinEnvelope(head, data);
-  return jsonFaultOf(text) === undefined ? text : `${head},"json":${JSON.stringify(data)}}`;
+  if (jsonFaultOf(text) === undefined) return text;
+  const escaped = JSON.stringify(data);
+  checkDataSize(`the job "${envelope.name}", ${AS_STRING},`, escaped);
+  return `${head},"json":${escaped}}`;
 }
 
 /** Rejects oversized data before anything is sent, because a call with several jobs may take several transactions. */
-export function checkDataSize(job: string, json: string): void {
+export function checkDataSize(owner: string, json: string): void {
   // A character takes at most three bytes.
   const bytes = 3 * json.length > MAX_VALUE_BYTES ? Buffer.byteLength(json) : 0;
   if (bytes > MAX_VALUE_BYTES)
-    throw invalidField("data", `of the job "${job}" ${tooLargeRule(bytes, MAX_VALUE_BYTES)}`);
+    throw invalidField("data", `of ${owner} ${tooLargeRule(bytes, MAX_VALUE_BYTES)}`);
 }
 
 /** Another client may omit fields, which get their defaults, or send the data without an envelope. */

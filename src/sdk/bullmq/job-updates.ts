@@ -70,7 +70,7 @@ async function writeToJob(
 
 export function updateData(queue: MeshQueue, jobId: string, data: unknown): Promise<void> {
   const json = jsonOf(data) ?? "{}";
-  checkDataSize(jobId, json);
+  checkDataSize(`the job "${jobId}"`, json);
   const override = (ref: TaskRef): Change[] => [
     write(variableRef(ref, `${CHANGES_PREFIX}data`), { $case: "text", value: json }),
   ];

@@ -109,7 +109,7 @@ function additionOf(
   flowKeys: ReadonlySet<string>,
 ): Change[] {
   checkOptions(job.opts);
-  checkDataSize(job.name, job.data);
+  checkDataSize(`the job "${job.name}"`, job.data);
   queue.recordName();
   const id = customIdOf(jobId);
   const parent = job.parent && {

@@ -15,7 +15,7 @@ import {
   writeJson,
 } from "./changes.js";
 import { isCollision, iterationExists, slotsBusy } from "./errors.js";
-import type { Job } from "./job-format.js";
+import { checkDataSize, type Job } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { checkOptions, numberOf } from "./options.js";
 import {
@@ -65,6 +65,8 @@ export async function upsertScheduler(
   { definition, patternAtMs, jobOptions }: Upsert,
 ): Promise<NextJob> {
   checkOptions(jobOptions);
+  const owner = `the scheduler "${definition.id}", which is stored as a string,`;
+  checkDataSize(owner, JSON.stringify(definition.data));
   void queue.restoreName();
   const repeat = { ...definition.repeat };
   for (const field of ["every", "offset"] as const)

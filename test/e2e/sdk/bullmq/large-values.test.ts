@@ -208,6 +208,21 @@ test("a call with oversized data changes nothing, and names the job", async () =
   await expect(job.updateData(large.data)).rejects.toThrow(message);
 });
 
+test("data that is too large only with its escapes is rejected with that reason", async () => {
+  const queue = open("escaped", "mesh").queue();
+  const quoted = Array.from({ length: MAX_VALUE_BYTES / 2 ** 3 + 2 ** 20 }, () => "ab");
+  const unusual = { name: "unusual", data: ["\ud83d", quoted] };
+
+  await expect(queue.addBulk([{ name: "small", data: {} }, unusual])).rejects.toThrow(
+    /data of the job "unusual", which is stored as a string because .* a lone surrogate/,
+  );
+  await expect(
+    queue.upsertJobScheduler("nightly", { every: 1_000 }, { data: quoted }),
+  ).rejects.toThrow(/data of the scheduler "nightly", which is stored as a string, has \d+ bytes/);
+
+  expect([await queue.count(), await queue.getJobSchedulers()]).toEqual([0, []]);
+});
+
 test("an operator's limit applies to a job's data", { timeout: TIMEOUT_MS }, async () => {
   const limited = await MeshProcess.start({ nodes: 1, config: { limits: { bodyBytes: 2 ** 21 } } });
   onTestFinished(() => limited.close());
