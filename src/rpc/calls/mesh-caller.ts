@@ -44,14 +44,14 @@ export interface CallLimits {
    * have had no effect.
    */
   readonly onDelivery?: ((stage: "sent" | "returned") => void) | undefined;
+  /** The size of a request that may take long to send. */
+  readonly requestBytes?: number;
 }
 
 export interface MeshOperation<Request, Response> extends CallLimits {
   readonly stub: PeerStub<Request, Response>;
   /** The same call on a stream. */
   readonly stream?: (peer: PeerClients) => CallStream<Request, Response>;
-  /** The size of a request that may take long to send. */
-  readonly requestBytes?: number;
   /**
    * Called immediately before each attempt is sent.
    * @param sentBefore whether an earlier attempt reached a node
@@ -66,7 +66,7 @@ export interface MeshOperation<Request, Response> extends CallLimits {
 
 /** Limits for one call, and overrides of the operation's entry in the contract table. */
 export type CallOverrides<Request, Response> = CallLimits &
-  Pick<MeshOperation<Request, Response>, "target" | "tryMs" | "stream" | "requestBytes">;
+  Pick<MeshOperation<Request, Response>, "target" | "tryMs" | "stream">;
 
 interface CallProgress {
   sentBefore: boolean;
@@ -79,6 +79,8 @@ interface CallProgress {
  */
 const DOWNLOAD_TIMEOUT_MS = 70_000;
 
+/** A call that is allowed more than this for its upload also watches for a new leader. */
+const LONG_UPLOAD_MS = 1_000;
 const VERSION_POLL_MS = 100;
 const NO_LEADER = "no leader with a quorum was found in time";
 
@@ -309,27 +311,36 @@ export class MeshCaller {
         tryMs,
         Math.min(tryMs * 2 ** count, remainingMs, MAX_ATTEMPT_TIMEOUT_MS),
       );
-      return target === "any" && repeat === "none"
-        ? {
-            stub: withFirstByteTimeout(timeoutMs + slackMs, stub),
-            timeoutMs: timeoutMs + DOWNLOAD_TIMEOUT_MS,
-          }
-        : { stub, timeoutMs: timeoutMs + uploadMs };
+      if (target === "any" && repeat === "none")
+        return {
+          stub: withFirstByteTimeout(timeoutMs + slackMs, stub),
+          timeoutMs: timeoutMs + DOWNLOAD_TIMEOUT_MS,
+        };
+      // The time for a long upload must not delay a failover.
+      const isLong = uploadMs > LONG_UPLOAD_MS;
+      return { stub: isLong ? this.#untilNewLeader(stub) : stub, timeoutMs: timeoutMs + uploadMs };
     }
-    const cancelOnNewLeader: PeerStub<Request, Response> =
-      (peer) => (request, metadata, options, callback) => {
-        stream(peer).slackMs = slackMs;
-        // A unary call has a stream to itself.
-        const send = wasInterrupted ? stub(peer) : stream(peer).call;
-        const call = send(request, metadata, options, (error, response) => {
-          stopWatching();
-          callback(error, response);
-        });
-        const stopWatching = this.#leaders.onNewLeader(() => call.cancel());
-        return call;
-      };
+    const streamed: PeerStub<Request, Response> = (peer) => {
+      stream(peer).slackMs = slackMs;
+      // A unary call has a stream to itself.
+      return wasInterrupted ? stub(peer) : stream(peer).call;
+    };
     const timeoutMs = Math.max(tryMs, remainingMs) + RESPONSE_GRACE_MS + uploadMs;
-    return { stub: cancelOnNewLeader, timeoutMs };
+    return { stub: this.#untilNewLeader(streamed), timeoutMs };
+  }
+
+  /** Cancels each call of `stub` if the leader changes. */
+  #untilNewLeader<Request, Response>(
+    stub: PeerStub<Request, Response>,
+  ): PeerStub<Request, Response> {
+    return (peer) => (request, metadata, options, callback) => {
+      const call = stub(peer)(request, metadata, options, (error, response) => {
+        stopWatching();
+        callback(error, response);
+      });
+      const stopWatching = this.#leaders.onNewLeader(() => call.cancel());
+      return call;
+    };
   }
 
   #candidates(target: "leader" | "any"): readonly string[] {

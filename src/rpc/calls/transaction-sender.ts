@@ -27,8 +27,11 @@ const BACKOFF = { retries: Infinity, minTimeout: 20, maxTimeout: 500, randomize:
 /** Leaves a margin for the last try. */
 export const MAX_RETRY_MS = TRANSACTION_LIMITS.resendMs - 300_000;
 
-/** Makes one try. It must reject with an `UnavailableError` if another may succeed. */
-type Call = (request: TransactRequest) => Promise<TransactResponse>;
+/**
+ * Makes one try. It must reject with an `UnavailableError` if another may succeed.
+ * @param bytes the approximate size of the request
+ */
+type Call = (request: TransactRequest, bytes: number) => Promise<TransactResponse>;
 
 interface Waiting {
   readonly transaction: Transaction;
@@ -134,13 +137,16 @@ export class TransactionSender {
     try {
       const { results } = await pRetry(
         () =>
-          this.#call({
-            transactions,
-            session: this.#session,
-            secretSession: true,
-            sequence,
-            settledThrough: this.#settledThrough,
-          }),
+          this.#call(
+            {
+              transactions,
+              session: this.#session,
+              secretSession: true,
+              sequence,
+              settledThrough: this.#settledThrough,
+            },
+            weight,
+          ),
         {
           ...BACKOFF,
           shouldRetry: ({ error }) => {

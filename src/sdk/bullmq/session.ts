@@ -85,11 +85,11 @@ export class Session {
     this.#connection = lazyConnection(this.#target, options.timeoutMs);
     this.#senders = new SenderPool(
       () =>
-        new TransactionSender((request) =>
-          this.#observingClock(
-            this.#run(() => this.#connection.mesh.call("transact", request, { retryForMs: 0 })),
-          ),
-        ),
+        new TransactionSender((request, requestBytes) => {
+          const limits = { retryForMs: 0, requestBytes };
+          const call = () => this.#connection.mesh.call("transact", request, limits);
+          return this.#observingClock(this.#run(call));
+        }),
     );
   }
 
