@@ -261,6 +261,14 @@ export class RaftNode {
     return this.#slack.delayMs;
   }
 
+  /**
+   * Call while a large message arrives, from a client or a peer.
+   * @returns whether `loopDelayMs` has risen so far that the peers should learn of it immediately
+   */
+  expectLargeMessage(bytes: number): boolean {
+    return this.#slack.expectLargeMessage(bytes);
+  }
+
   /** Records the `loopDelayMs` that a peer has sent. */
   reportLoopDelay(peer: NodeId, delayMs: number): void {
     this.#slack.recordPeerDelay(peer, delayMs);

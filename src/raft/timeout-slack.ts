@@ -16,6 +16,10 @@ const SLACK_PER_DELAY = 8;
 const MAX_SLACK_TIMEOUTS = 10;
 /** A peer's report does not decay, because a silent peer may be in an even longer stall. */
 const REPORT_LIFETIME_MS = 15_000;
+/** Validating, encrypting and copying a message takes about 25 ms per MB. */
+const BYTES_PER_DELAY_MS = 40_000;
+/** Enough for the largest value, and less than the delay at which a node is reported as starved. */
+const MAX_EXPECTED_DELAY_MS = 400;
 
 export class TimeoutSlack {
   readonly #tickMs: number;
@@ -53,6 +57,17 @@ export class TimeoutSlack {
       else delayMs = Math.max(delayMs, report.delayMs);
     }
     this.#slackMs = Math.min(this.#maxSlackMs, SLACK_PER_DELAY * delayMs);
+  }
+
+  /**
+   * Unlike other pauses, that of a large message is predictable. The message blocks the event loop, and then the
+   * heartbeats wait behind its entry on each link.
+   * @returns whether the estimate has doubled
+   */
+  expectLargeMessage(bytes: number): boolean {
+    const before = this.#peakMs;
+    this.#peakMs = Math.max(before, Math.min(MAX_EXPECTED_DELAY_MS, bytes / BYTES_PER_DELAY_MS));
+    return this.#peakMs > 2 * before;
   }
 
   /** Records the `delayMs` that a peer has sent. */

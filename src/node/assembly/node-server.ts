@@ -150,6 +150,9 @@ export async function serveNode(
     services: services.map((service) => withReceiverCheck(service, receiver, log)),
     extensions: [(grpc) => served.health.service.addToServer(grpc)],
     onCall: instruments && ((path, code) => instruments.recordCall(path, code)),
+    onLargeMessage: (bytes) => {
+      if (node.raft.expectLargeMessage(bytes)) node.links.announceDelay();
+    },
     certificates,
     gate: callGateOptions(parts),
   });

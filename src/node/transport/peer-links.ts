@@ -87,6 +87,11 @@ export class PeerLinks {
     for (const peer of peers) if (peer !== this.#options.self.nodeId) this.#link(peer).introduce();
   }
 
+  /** Sends `loopDelayMs` on every open stream, without waiting for a message. */
+  announceDelay(): void {
+    for (const link of this.#links.values()) link.announceDelay();
+  }
+
   /** Sends this node's fitness report to peers. */
   sendFitness(peers: readonly string[]): void {
     for (const peer of peers) this.#link(peer).sendFitness();
@@ -172,6 +177,10 @@ class PeerLink {
   introduce(): void {
     const stream = this.#open();
     if (this.#introducedOn !== stream) stream?.write(this.#request([]));
+  }
+
+  announceDelay(): void {
+    this.#stream?.write(this.#request([]));
   }
 
   /** At most one report is queued, because a later one would arrive as if it were current. */

@@ -31,6 +31,13 @@ describe("slack", () => {
     expect(setUp().tick(1, 30_000)).toBe(320);
   });
 
+  test("rises immediately for a large message, and tells when the peers should know", () => {
+    const { slack, tick } = setUp();
+    const isNews = [4e6, 4e6, 16e6, 64e6].map((bytes) => slack.expectLargeMessage(bytes));
+    expect(isNews).toEqual([true, false, true, false]);
+    expect([slack.delayMs, tick(1, 50), tick(1_200, 50)]).toEqual([390, 3_096, 0]);
+  });
+
   test("includes a peer's delay until the peer recovers or has long been silent", () => {
     const { slack, tick } = setUp();
     slack.recordPeerDelay(B, 100);

@@ -20,6 +20,7 @@ import type { CertificateWatch } from "../../../security/tls/certificate-watch.j
 import { NodeServerCredentials } from "../../../security/tls/grpc-credentials.js";
 import { type CallGateOptions, createCallGate } from "./call-gate.js";
 import { CARRIED_PATHS, carriedStatus } from "./carried-calls.js";
+import { watchLargeMessages } from "./large-messages.js";
 import { withStrictDecoding } from "./strict-decoding.js";
 import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 
@@ -36,6 +37,8 @@ export interface GrpcServerOptions {
   readonly gate?: CallGateOptions | undefined;
   /** Called with the status of each finished call. */
   readonly onCall?: CallListener | undefined;
+  /** Called repeatedly with the size of a large message while it arrives. */
+  readonly onLargeMessage?: (bytes: number) => void;
 }
 
 export interface GrpcServer {
@@ -69,7 +72,7 @@ export async function createGrpcServer(options: GrpcServerOptions): Promise<Grpc
       ...(gate === undefined ? [] : [createCallGate(gate)]),
     ],
   });
-  widenFlowWindow(server);
+  adaptHttp2(server, options);
   for (const service of options.services) {
     const { definition, implementation } = withStrictDecoding(service);
     server.addService(definition, implementation);
@@ -93,7 +96,7 @@ export async function createGrpcServer(options: GrpcServerOptions): Promise<Grpc
  * grpc-js applies `grpc-node.flow_control_window` to clients only, so this wraps a private method.
  * The library is pinned and bundled, and a test checks the window that a client sees.
  */
-function widenFlowWindow(server: Server): void {
+function adaptHttp2(server: Server, { onLargeMessage }: GrpcServerOptions): void {
   const internals = server as unknown as {
     createHttp2Server(credentials: ServerCredentials): Http2Server;
   };
@@ -101,6 +104,8 @@ function widenFlowWindow(server: Server): void {
   internals.createHttp2Server = (credentials) => {
     const http2 = create(credentials);
     http2.updateSettings({ initialWindowSize: FLOW_WINDOW_BYTES });
+    if (onLargeMessage !== undefined)
+      http2.on("stream", (stream) => watchLargeMessages(stream, onLargeMessage));
     return http2.on("session", (session) => {
       session.setLocalWindowSize(FLOW_WINDOW_BYTES);
       acknowledgeUploads(session, FLOW_WINDOW_BYTES);
