@@ -5,6 +5,7 @@
 // An attempt that has connected waits for a busy server, or for a load balancer's dead backend. Only the latter needs
 // another attempt, so redialing stops at one spare.
 import { connect, type Socket } from "node:net";
+import timers from "node:timers";
 import { type HostPort, joinHostPort } from "../../contract/input/host-port.js";
 import { addressesOf } from "./host-addresses.js";
 
@@ -142,7 +143,8 @@ class Attempts<Connection> {
   /** Many attempts connect together when an outage ends, and all their TLS handshakes would stall both processes. */
   #handshakeInTurn(socket: Socket): Promise<Connection> {
     const previous = this.#turn;
-    const handshake = previous.then(() => {
+    const handshake = previous.then(async () => {
+      await ownLoopTurn();
       if (socket.destroyed) throw socket.errored ?? new Error("the connection was closed");
       return this.#options.handshake(socket);
     });
@@ -158,6 +160,19 @@ class Attempts<Connection> {
     clearTimeout(this.#timeoutTimer);
     for (const socket of this.#sockets) socket.destroy();
   }
+}
+
+/** Captured at load. With an application's fake timers, one turn that never came would block all later ones. */
+const { setImmediate: nextLoopTurn } = timers;
+let lastLoopTurn: Promise<void> = Promise.resolve();
+
+/**
+ * Gives each caller in this thread a turn of the event loop to itself. Hundreds of handshakes in one turn would outlast
+ * their own timeouts, and all start again.
+ */
+function ownLoopTurn(): Promise<void> {
+  lastLoopTurn = lastLoopTurn.then(() => new Promise((resolve) => nextLoopTurn(resolve)));
+  return lastLoopTurn;
 }
 
 function settledWithin(work: Promise<unknown>, ms: number): Promise<unknown> {

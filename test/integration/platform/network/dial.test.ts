@@ -37,6 +37,22 @@ const connected: DialOptions<string | undefined> = {
 };
 
 describe("dialing", () => {
+  test("starts each of many handshakes in its own turn of the event loop", async () => {
+    const { port } = await listen();
+    let [inThisTurn, most] = [0, 0];
+    const handshake = () => {
+      most = Math.max(most, (inThisTurn += 1));
+      setImmediate(() => (inThisTurn = 0));
+      return Promise.resolve();
+    };
+
+    await Promise.all(
+      Array.from({ length: 50 }, () => dial({ host: HOST, port }, { ...connected, handshake })),
+    );
+
+    expect(most).toBe(1);
+  });
+
   test.each([
     ["a later attempt if the first has stalled", 1],
     ["the first attempt if it is only slow", 0],
