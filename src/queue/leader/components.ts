@@ -55,7 +55,13 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
   // Request a run whenever there may be something to propose.
   const proposalTrigger = new CoalescingTrigger(propose);
 
-  const workers = new WorkerDirectory(settings.leaseMs, monotonicMs(), settings.handoverMs, drains);
+  const workers = new WorkerDirectory(
+    settings.leaseMs,
+    monotonicMs(),
+    settings.handoverMs,
+    drains,
+    () => (parts.slackMs?.() ?? 0) > 0,
+  );
   const gates = new QueueGates(queues, table.tasks());
   const pending = new PendingSet({
     limits: parts.pendingLimits,

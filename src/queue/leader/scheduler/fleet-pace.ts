@@ -27,6 +27,10 @@ export class FleetPace {
   readonly #streamByWorker = new Map<string, string>();
   readonly #workersByStream = new Map<string, number>();
 
+  get isLarge(): boolean {
+    return this.#workersByStream.size > MAX_SMALL_FLEET;
+  }
+
   /** Call it after each hello. */
   attach({ nodeId, attachedBy, stream, host, pid }: WorkerHello): void {
     if (!isExternalWorker(nodeId)) return;
@@ -52,7 +56,7 @@ export class FleetPace {
     const streams = this.#workersByStream.size;
     const maxMs = running > 0 ? MAX_IDLE_MS.withTasks : MAX_IDLE_MS.withoutTasks;
     const idleMs = Math.min(maxMs, Math.ceil(leaseMs * IDLE_LEASE_SHARE));
-    if (steady !== true || streams <= MAX_SMALL_FLEET || idleMs < MIN_IDLE_MS)
+    if (steady !== true || !this.isLarge || idleMs < MIN_IDLE_MS)
       return idle === true && running === 0 ? { idleMs } : FULL_PACE;
     if (running > 0) return { idleMs };
     return { idleMs, reconnectMs: Math.min(MAX_RECONNECT_MS, streams * RECONNECT_MS_PER_STREAM) };

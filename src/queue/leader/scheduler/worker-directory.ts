@@ -69,6 +69,8 @@ export interface AttachedWorker extends Candidate {
   kind: string;
   /** Whether it was assigned a task since its latest grant, which makes its next keepalive due. */
   hasNewTasks?: boolean;
+  /** Whether its latest attempt failed. */
+  hasFailed?: boolean;
   /** Whether it starts every task under a permit. Undefined before its first lease in this term. */
   needsPermit?: boolean;
   /** When all its permits have certainly expired, on the same clock. */
@@ -84,11 +86,17 @@ export interface AttachedWorker extends Candidate {
   updatesSinceReport: number;
 }
 
+/** A worker that fails quickly is always idle and awake. It does not count, or it would get every task. */
+function isAwake({ idleUntilMs, hasFailed }: AttachedWorker): boolean {
+  return idleUntilMs === undefined && hasFailed !== true;
+}
+
 export class WorkerDirectory {
   readonly #leaseMs: number;
   readonly #termStartMs: number;
   readonly #handoverMs: number;
   readonly #drains: Pick<DrainTable, "isDrained">;
+  readonly #isShortOfCpu: () => boolean;
   /** In a large fleet, the least recently assigned come first. */
   readonly #workers = new Map<string, AttachedWorker>();
   /** The mesh's own nodes, which alone have example handlers. */
@@ -103,13 +111,16 @@ export class WorkerDirectory {
    * @param termStartMs when the leader was elected
    * @param handoverMs how long after that an earlier leader may still have granted leases
    * @param drains the committed drain decisions
+   * @param isShortOfCpu whether a node of the mesh is
    */
   constructor(
     leaseMs: number,
     termStartMs: number,
     handoverMs: number,
     drains: Pick<DrainTable, "isDrained"> = new DrainTable(),
+    isShortOfCpu: () => boolean = () => false,
   ) {
+    this.#isShortOfCpu = isShortOfCpu;
     this.#leaseMs = leaseMs;
     this.#termStartMs = termStartMs;
     this.#handoverMs = handoverMs;
@@ -276,9 +287,11 @@ export class WorkerDirectory {
     const offers: SlotOffer[] = [];
     const maxIdle = Math.max(MIN_IDLE_CANDIDATES, maxTasks);
     const idleByKind = new Map<string, number>();
-    for (const worker of this.#workers.values()) {
+    // Waking a worker costs the nodes more than its task does, and a backlog would wake the whole fleet.
+    const sparesResting = maxTasks < Infinity && this.#pace.isLarge && this.#isShortOfCpu();
+    for (const worker of sparesResting ? this.#awakeFirst() : this.#workers.values()) {
       const idleCount = idleByKind.get(worker.kind) ?? 0;
-      if (idleCount >= maxIdle) continue;
+      if (idleCount >= (sparesResting && !isAwake(worker) ? maxTasks : maxIdle)) continue;
       const { queues } = worker.hello;
       if ((queues.length > 0 && !queues.some(hasTasks)) || !this.acceptsWork(worker)) continue;
       // Without a fresh permit, it would return a prefetched task.
@@ -294,6 +307,11 @@ export class WorkerDirectory {
       if (worker.running === 0) idleByKind.set(worker.kind, idleCount + 1);
     }
     return offers;
+  }
+
+  *#awakeFirst(): Iterable<AttachedWorker> {
+    for (const worker of this.#workers.values()) if (isAwake(worker)) yield worker;
+    for (const worker of this.#workers.values()) if (!isAwake(worker)) yield worker;
   }
 
   /** The status of every node that attached in this term, used to explain why a task waits. */
@@ -341,14 +359,10 @@ export class WorkerDirectory {
     const worker = this.#workers.get(id);
     if (worker === undefined || outcome?.$case === "handedBack") return;
     worker.updatesSinceReport = 0;
+    worker.hasFailed = outcome?.$case !== "result" && outcome?.$case !== "suspended";
     const durationMs = Math.max(0, finishedAtMs - startedAtMs);
     worker.meanAttemptMs += DURATION_WEIGHT * (durationMs - worker.meanAttemptMs);
-    this.#serviceTimes.record(
-      worker.serviceTimes,
-      type,
-      durationMs,
-      outcome?.$case === "result" || outcome?.$case === "suspended",
-    );
+    this.#serviceTimes.record(worker.serviceTimes, type, durationMs, !worker.hasFailed);
   }
 
   /** Decays recent assignments and compares service times. Call it at a fixed interval. */

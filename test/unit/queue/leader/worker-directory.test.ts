@@ -1,6 +1,8 @@
 // Tests which nodes the leader may assign work to.
 import { describe, expect, test } from "vitest";
+import { TaskFailure } from "../../../../src/gen/mesh/v1/worker_service.js";
 import { WorkerDirectory } from "../../../../src/queue/leader/scheduler/worker-directory.js";
+import { taskReport } from "../../../support/queue-fixtures.js";
 
 const LEASE_MS = 1_000;
 
@@ -60,8 +62,13 @@ describe("an idle worker", () => {
 
 describe("the pace of a fleet", () => {
   const STEADY = { steady: true };
-  function fleet(streams: number, workersPerStream = 1, leaseMs = 30_000): WorkerDirectory {
-    const directory = new WorkerDirectory(LEASE_MS, 0, 0);
+  function fleet(
+    streams: number,
+    workersPerStream = 1,
+    leaseMs = 30_000,
+    isShortOfCpu = false,
+  ): WorkerDirectory {
+    const directory = new WorkerDirectory(LEASE_MS, 0, 0, undefined, () => isShortOfCpu);
     for (let number = 0; number < streams * workersPerStream; number += 1) {
       const [nodeId, stream] = [`w~${number}`, number % streams];
       directory.attach({ ...hello, nodeId, attachedBy: "n1", stream, leaseMs }, 0, 0);
@@ -113,6 +120,43 @@ describe("the pace of a fleet", () => {
       directory.offers({ shareOf: () => 1 }, creditOf).some(({ worker }) => worker.id === "w~0");
 
     expect([isOffered(), isOffered(() => 10)]).toEqual([true, false]);
+  });
+
+  describe("in which only the last two of 50 workers are awake", () => {
+    function restingFleet(isShortOfCpu: boolean) {
+      const directory = fleet(50, 1, 30_000, isShortOfCpu);
+      for (let number = 0; number < 48; number += 1) directory.setPace(`w~${number}`, STEADY);
+      const offered = (tasks: number): string[] =>
+        directory
+          .offers({ shareOf: () => 1 }, undefined, undefined, tasks)
+          .map(({ worker }) => worker.id);
+      return { directory, offered };
+    }
+
+    test("still gives every worker its turn", () => {
+      expect(restingFleet(false).offered(1)).toEqual(
+        Array.from({ length: 32 }, (_, at) => `w~${at}`),
+      );
+    });
+
+    test("wakes no more workers than the tasks need while the nodes are short of CPU time", () => {
+      const { offered } = restingFleet(true);
+      expect(offered(2)).toEqual(["w~48", "w~49"]);
+      expect(offered(4)).toEqual(["w~48", "w~49", "w~0", "w~1"]);
+    });
+
+    test("then prefers neither a busy worker nor one whose last attempt failed", () => {
+      const { directory, offered } = restingFleet(true);
+      directory.adjustRunning("w~48", 1);
+      const failure = TaskFailure.decode(new Uint8Array());
+      directory.recordReport(
+        "w~49",
+        "process",
+        taskReport("a", 1, { $case: "failure", value: failure }),
+      );
+
+      expect(offered(1)).toEqual(["w~48", "w~0"]);
+    });
   });
 });
 
