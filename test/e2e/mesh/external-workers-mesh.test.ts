@@ -70,7 +70,7 @@ describe("an external worker", () => {
 
     const pods = async () => (await mesh.http.workers()).filter(({ id }) => id.startsWith("pod-"));
     await waitFor("the leader has every worker", async () => (await pods()).length === 20);
-    const paths = createCall.mock.calls.map(([path]) => path as string);
+    const paths = createCall.mock.calls.map(([path]) => path);
     // An election on a busy machine adds a stream for each node and one for the workers.
     expect(paths.filter((path) => path === WorkerServiceService.attach.path).length).toBeOneOf([
       1, 2, 3, 4,
