@@ -33,6 +33,7 @@ import { unsupported } from "./errors.js";
 import { EventReader } from "./event-reader.js";
 import { EXTRA_LANE_LABEL } from "./intake.js";
 import {
+  checkProgressSize,
   attemptsOf,
   decodeResult,
   type Job,
@@ -296,7 +297,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   async updateProgress(id: string | number, progress: JobProgress): Promise<void> {
     const jobId = String(id);
-    await this.#calls.progress.add(jobId, jsonOf(progress) ?? "", (queue, values) =>
+    const json = jsonOf(progress) ?? "";
+    checkProgressSize(jobId, json);
+    await this.#calls.progress.add(jobId, json, (queue, values) =>
       updates.updateProgress(queue, jobId, values),
     );
   }

@@ -4,7 +4,11 @@ import type { JobJson, JobProgress, JobsOptions, JobState, ParentKeys } from "bu
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
-import { MAX_VALUE_BYTES, tooLargeRule } from "../../contract/input/value-limits.js";
+import {
+  MAX_VALUE_BYTES,
+  SMALL_VALUE_BYTES,
+  tooLargeRule,
+} from "../../contract/input/value-limits.js";
 import { bullmqEnvelope, joinEnvelope, RETRIES_KEY, splitEnvelope } from "../../contract/jobs.js";
 import type { FoundTask } from "../../gen/mesh/v1/query.js";
 import { AttemptOutcome, KeyScope, type Task, TaskState } from "../../gen/mesh/v1/task.js";
@@ -157,6 +161,14 @@ export function checkDataSize(owner: string, json: string): void {
   const bytes = 3 * json.length > MAX_VALUE_BYTES ? Buffer.byteLength(json) : 0;
   if (bytes > MAX_VALUE_BYTES)
     throw invalidField("data", `of ${owner} ${tooLargeRule(bytes, MAX_VALUE_BYTES)}`);
+}
+
+/** The mesh would name the event that carries it, and reject the other updates in the same call too. */
+export function checkProgressSize(jobId: string, json: string): void {
+  const bytes = Buffer.byteLength(json);
+  if (bytes <= SMALL_VALUE_BYTES) return;
+  const rule = `has ${bytes} bytes of JSON; the maximum is ${SMALL_VALUE_BYTES}: report a summary`;
+  throw invalidField("progress", `of the job "${jobId}" ${rule}`);
 }
 
 /** Another client may omit fields, which get their defaults, or send the data without an envelope. */
