@@ -604,7 +604,7 @@ test(
     await start(moved, "new");
     await moved.upsertJobScheduler("revived", DAILY, { data: "new" });
     const oversized = moved.upsertJobScheduler("kept", DAILY, { data: "x".repeat(17_000_000) });
-    await expect(oversized).rejects.toThrow("16842752 bytes");
+    await expect(oversized).rejects.toThrow("the maximum is 16777216");
     expect(await moved.removeJobScheduler("removed by new")).toBe(true);
     for (const id of ["removed by old", "revived"]) await cron.removeJobScheduler(id);
     await moved.add("plain", {}, { jobId: "plain" });
