@@ -16,7 +16,7 @@ const SLACK_PER_DELAY = 8;
 const MAX_SLACK_TIMEOUTS = 10;
 /** A peer's report does not decay, because a silent peer may be in an even longer stall. */
 const REPORT_LIFETIME_MS = 15_000;
-/** Validating, encrypting and copying a message takes about 25 ms per MB. */
+/** Allows 25 ms per MB for validating, encrypting and copying a message. */
 const BYTES_PER_DELAY_MS = 40_000;
 /** Enough for the largest value, and less than the delay at which a node is reported as starved. */
 const MAX_EXPECTED_DELAY_MS = 400;

@@ -33,8 +33,8 @@ import { unsupported } from "./errors.js";
 import { EventReader } from "./event-reader.js";
 import { EXTRA_LANE_LABEL } from "./intake.js";
 import {
-  checkProgressSize,
   attemptsOf,
+  checkProgressSize,
   decodeResult,
   type Job,
   jobJsonOf,

@@ -163,7 +163,7 @@ export function checkDataSize(owner: string, json: string): void {
     throw invalidField("data", `of ${owner} ${tooLargeRule(bytes, MAX_VALUE_BYTES)}`);
 }
 
-/** The mesh would name the event that carries it, and reject the other updates in the same call too. */
+/** The mesh's own error would name an internal field, and would fail the other updates in the same call. */
 export function checkProgressSize(jobId: string, json: string): void {
   const bytes = Buffer.byteLength(json);
   if (bytes <= SMALL_VALUE_BYTES) return;

@@ -93,7 +93,8 @@ export async function createGrpcServer(options: GrpcServerOptions): Promise<Grpc
 }
 
 /**
- * grpc-js applies `grpc-node.flow_control_window` to clients only, so this wraps a private method.
+ * Widens the flow control window, and watches for large messages. grpc-js applies `grpc-node.flow_control_window` to
+ * clients only, and reports only whole messages, so this wraps a private method.
  * The library is pinned and bundled, and a test checks the window that a client sees.
  */
 function adaptHttp2(server: Server, { onLargeMessage }: GrpcServerOptions): void {

@@ -111,7 +111,7 @@ export class WorkerDirectory {
    * @param termStartMs when the leader was elected
    * @param handoverMs how long after that an earlier leader may still have granted leases
    * @param drains the committed drain decisions
-   * @param isShortOfCpu whether a node of the mesh is
+   * @param isShortOfCpu whether any node of the mesh is short of CPU time
    */
   constructor(
     leaseMs: number,

@@ -40,7 +40,7 @@ import { describeFailure } from "../../../worker/attempts/outcome.js";
 const CLOSE_GRACE_MS = 50;
 /** A worker whose tasks arrive within this time of each other keeps its permit fresh for as long. */
 const STEADY_AFTER_MS = 1_000;
-/** A lone task needs only one permit. In a large fleet, most tasks are. */
+/** A task that arrives alone needs only one permit. That is usual in a large fleet. */
 const STEADY_AFTER_LONE_TASK_MS = 100;
 const REPORTED_STALL_MS = 1_000;
 const STUCK_LOG_INTERVAL_MS = 60_000;

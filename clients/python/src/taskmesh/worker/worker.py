@@ -74,7 +74,7 @@ FIRST_WITNESS_SECONDS = 1.0
 CHECK_SECONDS = 0.25
 #: A worker whose tasks arrive within this time of each other keeps its permit fresh for as long.
 STEADY_AFTER_SECONDS = 1.0
-#: A lone task needs only one permit. In a large fleet, most tasks are.
+#: A task that arrives alone needs only one permit. That is usual in a large fleet.
 STEADY_AFTER_LONE_SECONDS = 0.1
 #: Older nodes keep assigning to a stuck worker, so returning tasks immediately would be a hot loop.
 RETURN_INTERVAL_SECONDS = 2.0
