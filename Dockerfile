@@ -1,5 +1,5 @@
 # syntax=docker/dockerfile:1
-# One image for nodes, gateways and every other command: docs/operations/deployment.md.
+# One image for `server` and every other command: docs/operations/deployment.md.
 #
 #   docker build -t taskmesh .
 #   docker run --rm taskmesh --help
@@ -17,9 +17,9 @@ COPY . .
 RUN sh deploy/release.sh /app
 
 FROM node:${NODE}
-# As PID 1, tini forwards signals even during startup and reaps orphaned processes.
+# As PID 1, tini forwards signals even during startup and reaps orphaned processes. `server` runs Redis.
 RUN apt-get update \
-  && apt-get install -y --no-install-recommends tini \
+  && apt-get install -y --no-install-recommends tini redis-server \
   && rm -rf /var/lib/apt/lists/*
 COPY --from=build /app /app
 # Node.js looks for packages in every parent directory, so a module anywhere can import taskmesh/worker.

@@ -435,6 +435,7 @@ export const OPERATIONS = {
   getHealth: { route: "GET /health", right: "read" },
   getLiveness: { route: "GET /health/live", right: "public" },
   getReadiness: { route: "GET /health/ready", right: "public" },
+  getMachineReadiness: { route: "GET /health/machine", right: "public" },
   getMetrics: { route: "GET /metrics", right: "read" },
   listMetricsTargets: { route: "GET /metrics/targets", right: "read" },
   controlNode: { route: "POST /chaos/nodes/:id", right: "admin" },

@@ -19,6 +19,7 @@ import {
 } from "./http/problem.js";
 import { requireUtf8Query } from "./http/validated.js";
 import type { RouteContext } from "./routes/context.js";
+import { machineReadinessOf } from "./routes/mesh-condition.js";
 import { controlNodeRoute } from "./routes/chaos.js";
 import { dashboardRoutes } from "./routes/dashboard.js";
 import { eventRoutes } from "./routes/events.js";
@@ -36,7 +37,7 @@ import { maxBodyBytes } from "../platform/config/scheduling-schema.js";
 /** How often to check for incomplete requests that have timed out. Node.js's default is 30 s. */
 const REQUEST_CHECK_INTERVAL_MS = 1_000;
 
-export interface ServerOptions extends Omit<RouteContext, "meshOf"> {
+export interface ServerOptions extends Omit<RouteContext, "meshOf" | "machine"> {
   readonly logger: Logger;
   readonly limits?: Partial<ServerLimits>;
 }
@@ -115,7 +116,8 @@ export function buildServer(options: ServerOptions): FastifyInstance {
     respondWithError(notFound(request, methods), request, reply, options.logger);
   });
   const metricsText = measureRequests(app, () => certificates?.expiresAtMs);
-  const context = { ...options, meshOf: createMeshResolver(mesh) };
+  const machine = machineReadinessOf(options);
+  const context = { ...options, meshOf: createMeshResolver(mesh), machine };
   dashboardRoutes(app, methods);
   sessionRoutes(app, { tokens: access?.tokens, cookie, lifetimeMs: config.access.sessionMs });
   for (const name of Object.keys(ENDPOINTS) as RoutedName[]) {

@@ -105,20 +105,29 @@ async function writeCredentials(
 ): Promise<void> {
   const { mesh } = authority;
   await authority.issue({ mesh, role: "client", name: "client" }, [], DEFAULT_DAYS);
-  const added = (
-    [
-      ["admin", "admin"],
-      ["application", "operate"],
-    ] as const
-  ).map(([purpose, role]) => {
-    const { token, record } = newToken();
-    writeFileSync(path.join(folder, `${purpose}.token`), `${token}\n`, OWNER_ONLY);
-    const name = unusedName(purpose, [...reservedNames, ...kept.map((one) => one.name)]);
-    return { name, ...record, grants: [{ role }], createdAt: new Date().toISOString() };
-  });
-  updateTokenFile(path.join(folder, TOKENS_FILE), () => [...kept, ...added]);
+  updateTokenFile(path.join(folder, TOKENS_FILE), () => kept);
+  addToken(folder, "admin", "admin");
+  addToken(folder, "application", "operate", reservedNames);
   const settings = { mesh, "tls.folder": CERTS_FOLDER, "access.tokensFile": TOKENS_FILE };
   writeFileSync(path.join(folder, CONFIG_FILE), withSettings("{}\n", settings), OWNER_ONLY);
+}
+
+/** Adds a token to a new admin folder, and stores it there as `<purpose>.token`. */
+export function addToken(
+  folder: string,
+  purpose: string,
+  role: "admin" | "operate" | "read",
+  reservedNames: readonly string[] = [],
+): void {
+  const { token, record } = newToken();
+  writeFileSync(path.join(folder, `${purpose}.token`), `${token}\n`, OWNER_ONLY);
+  updateTokenFile(path.join(folder, TOKENS_FILE), (tokens) => {
+    const name = unusedName(purpose, [...reservedNames, ...tokens.map((one) => one.name)]);
+    return [
+      ...tokens,
+      { name, ...record, grants: [{ role }], createdAt: new Date().toISOString() },
+    ];
+  });
 }
 
 function unusedName(base: string, usedNames: readonly string[]): string {

@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import { isIP } from "node:net";
 import path from "node:path";
-import { Command } from "commander";
+import type { Command } from "commander";
 import { shellQuote } from "../../contract/presentation.js";
 import { CONNECTION_STRING_VARIABLE } from "../../contract/input/connection-string.js";
 import { isLoopback, isWildcard, joinHostPort } from "../../contract/input/host-port.js";
@@ -13,14 +13,20 @@ import { incompleteConfigSchema } from "../../platform/config/schema.js";
 import { toHostPort } from "../../platform/redis/endpoint.js";
 import { readTokenFile } from "../../security/access/token-file.js";
 import { ExitError, usageError } from "../../tooling/exit.js";
+import { CliCommand } from "../context.js";
 import { formatPairs, paint, print, printError } from "../terminal/output.js";
 import type { Deployment } from "./deployment.js";
-import { CONNECTION_STRING_FILE, TOKENS_FILE } from "./machine-config.js";
+import type { Image, Release } from "./kubernetes.js";
+import { CHART_FOLDER, CONNECTION_STRING_FILE, TOKENS_FILE } from "./machine-config.js";
 
 /** The limit of `redis.sentinels`. */
 const MAX_MACHINES = 32;
 /** The last label needs a letter, so that a mistyped IPv4 address is not taken for a name. */
 const HOST_NAME = /^(?=.{1,253}$)([a-z\d][\w-]*\.)*(?=.*[a-z])[a-z\d][\w-]*$/;
+
+const NAMESPACE = /^[a-z\d]([a-z\d-]{0,61}[a-z\d])?$/;
+/** The port of a registry comes before a slash, and a tag after the last. */
+const IMAGE = /^((?:[\w.:-]+\/)*[\w.-]+)(?::(\w[\w.-]{0,127}))?(?:@(sha256:[\da-f]{64}))?$/;
 
 interface InitOptions {
   readonly out: string;
@@ -28,28 +34,47 @@ interface InitOptions {
   readonly redis?: string;
   readonly refresh?: boolean;
   readonly newAdmin?: boolean;
+  readonly kubernetes?: string;
+  readonly image?: string;
+  readonly replicas?: number;
 }
 
 export function initCommand(): Command {
-  return new Command("init")
-    .description("write a production configuration for each machine of a mesh")
-    .argument("<hosts...>", "the name or IP address of every machine")
+  return new CliCommand("init")
+    .description("write the production configuration of a mesh, for machines or Kubernetes")
+    .argument("[hosts...]", "the name or IP address of every machine")
     .option("--out <folder>", "directory for the folders", "taskmesh-cluster")
     .option("--mesh <name>", "mesh name (default: taskmesh)")
     .option("--redis <url>", "use this managed Redis instead of one on each machine")
     .option("--refresh", "copy the admin folder's certificates and tokens to the other folders")
     .option("--new-admin", "replace a lost admin folder, using copies of the machines' folders")
+    .option("--kubernetes <namespace>", "write values for the Helm chart, instead of using hosts")
+    .option("--image <image>", "with --kubernetes: the image that you built")
+    .integer("--replicas <n>", "with --kubernetes: number of pods (default: 3)", 1, MAX_MACHINES)
     .option("--verbose", "show stack traces for unexpected errors")
     .addHelpText("after", "\nTo add or replace a machine, run it again with the new list of hosts.")
     .action(init);
 }
 
 async function init(names: readonly string[], options: InitOptions): Promise<void> {
+  const { mesh, redis: url, kubernetes: namespace } = options;
+  const [issue] = incompleteConfigSchema.safeParse({ mesh, redis: { url } }).error?.issues ?? [];
+  if (issue !== undefined) throw usageError(`--${String(issue.path[0])}: ${issue.message}`);
+  if (names.length > 0 === (namespace !== undefined))
+    throw usageError("pass either the hosts of the machines, or --kubernetes with a namespace");
+  try {
+    await (namespace === undefined ? initMachines(names, options) : initPods(namespace, options));
+  } catch (error) {
+    if (!(error instanceof Error && "syscall" in error)) throw error;
+    throw new ExitError(`${error.message}; correct that, or choose another --out`);
+  }
+}
+
+async function initMachines(names: readonly string[], options: InitOptions): Promise<void> {
+  if (options.image !== undefined || options.replicas !== undefined)
+    throw usageError("--image and --replicas require --kubernetes");
   const hosts = parseHosts(names);
   const { out: directory, mesh, redis: redisUrl, refresh = false, newAdmin = false } = options;
-  const [issue] =
-    incompleteConfigSchema.safeParse({ mesh, redis: { url: redisUrl } }).error?.issues ?? [];
-  if (issue !== undefined) throw usageError(`--${String(issue.path[0])}: ${issue.message}`);
   const meshTokens = refresh ? await runningMeshTokens(directory) : undefined;
   // Imported lazily because the certificate library is slow to load.
   const { writeDeployment } = await import("./deployment.js");
@@ -61,12 +86,32 @@ async function init(names: readonly string[], options: InitOptions): Promise<voi
     refresh,
     newAdmin,
     meshTokens,
-  }).catch((error: unknown) => {
-    if (!(error instanceof Error && "syscall" in error)) throw error;
-    throw new ExitError(`${error.message}; correct that, or choose another --out`);
   });
   printInstructions(deployment, refresh || newAdmin);
   if (newAdmin) printRotation(deployment, directory);
+}
+
+async function initPods(namespace: string, options: InitOptions): Promise<void> {
+  const { out: directory, mesh, redis: redisUrl, replicas, refresh = false } = options;
+  if (!NAMESPACE.test(namespace)) {
+    throw usageError(
+      `--kubernetes ${shownValue(namespace)}: expected a namespace, of at most 63 characters from a-z, 0-9 and -`,
+    );
+  }
+  if (replicas === 2) throw usageError("a mesh of two pods stops if either fails: use 1, 3 or 5");
+  const image = options.image === undefined ? undefined : parseImage(options.image);
+  const { writeRelease } = await import("./kubernetes.js");
+  printRelease(
+    await writeRelease({ directory, namespace, image, replicas, mesh, redisUrl, refresh }),
+  );
+}
+
+function parseImage(text: string): Image {
+  const [, repository, tag = "", digest = ""] = IMAGE.exec(text) ?? [];
+  if (repository !== undefined) return { repository, tag, digest };
+  throw usageError(
+    `--image ${shownValue(text)}: expected an image such as registry.example.com/taskmesh:1`,
+  );
 }
 
 /** Undefined for a new mesh, or one that cannot be reached. */
@@ -175,7 +220,29 @@ function printInstructions(deployment: Deployment, isRefreshed: boolean): void {
   printConnection(deployment);
 }
 
-function printConnection({ admin, application, hasToken }: Deployment): void {
+function printRelease(release: Release): void {
+  const { name, namespace, valuesFile, secretsFile, admin, application, hasToken } = release;
+  section(
+    `Mesh ${name}`,
+    formatPairs([
+      [valuesFile, "the chart's values"],
+      [secretsFile, "its secret values: keep them out of version control"],
+      [application, "the connection string, and the same credentials as files"],
+      [admin, "keep it out of the cluster: it has the CA key and the admin token"],
+    ]),
+  );
+  section("Install or update it", [
+    `helm upgrade --install ${name} ${shellQuote(CHART_FOLDER)} \\`,
+    `  --namespace ${namespace} --create-namespace --wait --timeout 15m \\`,
+    `  -f ${shellQuote(valuesFile)} -f ${shellQuote(secretsFile)}`,
+  ]);
+  if (!hasToken) return printConnection(release);
+  section("Connect an application: Node.js, Python, BullMQ and Celery all read this Secret", [
+    `envFrom: [{ secretRef: { name: ${name}-connection } }]`,
+  ]);
+}
+
+function printConnection({ admin, application, hasToken }: Deployment | Release): void {
   const file = shellQuote(path.resolve(application, CONNECTION_STRING_FILE));
   if (hasToken) {
     section("Connect an application: Node.js, Python, BullMQ and Celery all read this secret", [

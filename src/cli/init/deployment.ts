@@ -116,6 +116,15 @@ export async function writeDeployment(request: DeploymentRequest): Promise<Deplo
   const nodes = machines.map(({ config }) => advertisedAddress(config));
   updateSecretFile(path.join(admin, NODES_FILE), `${nodes.join("\n")}\n`);
 
+  const { application, hasToken } = await updateApplicationFolder({ ...request, refresh });
+  return { admin, application, hasToken, machines, retired };
+}
+
+export async function updateApplicationFolder(
+  request: Pick<DeploymentRequest, "directory" | "refresh" | "meshTokens">,
+): Promise<Pick<Deployment, "application" | "hasToken">> {
+  const { directory, refresh } = request;
+  const admin = path.join(directory, "admin");
   const application = path.join(directory, "application");
   await createFolder(application, (folder) => copyCertificate(admin, folder, "client"));
   if (refresh) copyCertificate(admin, application, "client");
@@ -125,7 +134,7 @@ export async function writeDeployment(request: DeploymentRequest): Promise<Deplo
     refresh,
     request.meshTokens !== undefined,
   );
-  return { admin, application, hasToken, machines, retired };
+  return { application, hasToken };
 }
 
 function readMachines(directory: string): MachineFolder[] {
@@ -147,6 +156,8 @@ function requireSameMesh(
   const reject = (problem: string): never => {
     throw usageError(`${directory} ${problem}, or choose another --out for a new mesh`);
   };
+  if (existsSync(path.join(directory, "kubernetes")))
+    reject("holds a mesh on Kubernetes: pass --kubernetes instead of hosts");
   if (model === undefined) {
     const hosts = existing.map(({ host }) => host).join(" ");
     if (hosts !== "") reject(`holds a mesh on ${hosts}: also list the machines that stay`);
@@ -208,7 +219,7 @@ function copyCertificate(admin: string, folder: string, name: string, newName = 
 }
 
 /** Does nothing if the folder exists. */
-async function createFolder(
+export async function createFolder(
   folder: string,
   fill: (target: string) => Promise<void> | void,
 ): Promise<void> {

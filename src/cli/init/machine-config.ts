@@ -2,15 +2,33 @@
 import { randomBytes } from "node:crypto";
 import { existsSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { isIP } from "node:net";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
 import { applyEdits, modify } from "jsonc-parser";
 import { isLoopback, joinHostPort } from "../../contract/input/host-port.js";
 import type { Config } from "../../platform/config/schema.js";
 
-/** Not Redis's default ports, which the service of a distribution's Redis package takes. */
-const REDIS_PORT = 6_380;
-const SENTINEL_PORT = 26_380;
-const METRICS_PORT = 9_464;
-const HOUR_MS = 3_600_000;
+export const CHART_FOLDER = fileURLToPath(
+  new URL("../../../deploy/helm/taskmesh", import.meta.url),
+);
+
+interface ProductionSettings {
+  readonly common: { readonly nodes: { readonly grpcPort: number } };
+  /** The `redis` section of each kind of mesh. */
+  readonly ownRedis: object;
+  readonly managedRedis: object;
+  readonly sentinelPort: number;
+}
+
+/**
+ * The settings of every production mesh. They are in the chart, because Helm reads no file outside it. The ports of
+ * Redis are not its defaults, which the service of a distribution's package takes. The last retry is due after about
+ * eight hours.
+ */
+export function productionSettings(): ProductionSettings {
+  const file = path.join(CHART_FOLDER, "files/production.json");
+  return JSON.parse(readFileSync(file, "utf8")) as ProductionSettings;
+}
 
 export const CERTS_FOLDER = "certs";
 export const TOKENS_FILE = "tokens.json";
@@ -35,27 +53,24 @@ type Settings = Readonly<Record<string, unknown>>;
  * @param redisUrl a managed Redis, if any
  */
 export function sharedConfig(mesh: string, machineCount: number, redisUrl?: string): string {
-  const newPassword = (): string => randomBytes(24).toString("hex");
-  const ownRedis = {
-    ...{ supervised: true, port: REDIS_PORT, name: mesh, announce: "addresses" },
+  const { common, ownRedis, managedRedis } = productionSettings();
+  const group = {
+    ...{ ...ownRedis, name: mesh, ca: `${CERTS_FOLDER}/ca.crt` },
     ...{ password: newPassword(), sentinelPassword: newPassword() },
-    ...{ tls: true, ca: `${CERTS_FOLDER}/ca.crt` },
   };
   const config = {
     mesh,
-    nodes: { voters: machineCount >= 5 ? 5 : 3, dataDir: "data" },
-    // Long enough for the loss of a machine.
-    gateway: { retryForMs: 10_000 },
-    metrics: { port: METRICS_PORT },
-    redis: { ...(redisUrl === undefined ? ownRedis : { url: redisUrl }), failoverWaitMs: 8_000 },
+    ...common,
+    nodes: { ...common.nodes, voters: machineCount >= 5 ? 5 : 3, dataDir: "data" },
+    redis: redisUrl === undefined ? group : { ...managedRedis, url: redisUrl },
     tls: { folder: CERTS_FOLDER },
     access: { tokensFile: TOKENS_FILE },
-    backups: { intervalMs: 6 * HOUR_MS, keep: 4 },
-    // The last attempt is due after about eight hours.
-    retries: { maxAttempts: 20, backoff: { delayMs: 1_000, maxMs: HOUR_MS } },
-    worker: { builtinTypes: false },
   };
   return `${JSON.stringify(config, null, 2)}\n`;
+}
+
+export function newPassword(): string {
+  return randomBytes(24).toString("hex");
 }
 
 /** The settings that differ between machines. */
@@ -79,7 +94,7 @@ export function ownSettings({ id, host }: Machine, hasOwnRedis: boolean): Settin
 export function groupSettings(
   hosts: readonly string[],
   hasOwnRedis: boolean,
-  sentinelPort = SENTINEL_PORT,
+  sentinelPort = productionSettings().sentinelPort,
 ): Settings {
   const sentinels = hosts.map((host) => joinHostPort(host, sentinelPort));
   return { "nodes.count": hosts.length, ...(hasOwnRedis && { "redis.sentinels": sentinels }) };

@@ -155,5 +155,21 @@ export const clusterSection = {
         throw unavailableProblem("not_ready", detail);
       },
     },
+    getMachineReadiness: {
+      summary: "Readiness probe: this machine is fully back",
+      local: true,
+      response: () => z.object({ status: z.literal("ready") }),
+      errors: ["not_ready"],
+      preHandler: [],
+      handle: async ({ context: { machine } }) => {
+        if (await machine?.check()) return { status: "ready" };
+        // The reasons are not public.
+        const detail =
+          machine === undefined
+            ? "this gateway runs no node: set nodes.id, or probe /health/ready"
+            : "this machine is not fully back: GET /health lists the reasons";
+        throw unavailableProblem("not_ready", detail);
+      },
+    },
   },
 } satisfies Section;

@@ -7,6 +7,7 @@ import type { TopologyReader } from "../../platform/redis/topology.js";
 import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import type { GatewayCertificates } from "../gateway-certificates.js";
 import type { CallerMesh, Mesh, Registry } from "../mesh.js";
+import type { MachineReadiness } from "../overview/machine-readiness.js";
 import type { Overview } from "../overview/overview.js";
 import { HttpProblem } from "../http/problem.js";
 import type { ProcessControl } from "../process-control.js";
@@ -22,6 +23,8 @@ export interface RouteContext {
   >;
   readonly directory: Registry;
   readonly redisTopology: Pick<TopologyReader, "read">;
+  /** Set if `nodes.id` names this machine's node. */
+  readonly machine: MachineReadiness | undefined;
   readonly stopping: AbortSignal;
   readonly overview: Pick<Overview, "timeline">;
   /** Set if link fault injection is enabled. */

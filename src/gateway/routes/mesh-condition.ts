@@ -9,7 +9,8 @@ import {
   runsInContainer,
 } from "../overview/fault-tolerance.js";
 import { healthReport } from "../overview/health.js";
-import { assessReadiness } from "../overview/readiness.js";
+import { MachineReadiness } from "../overview/machine-readiness.js";
+import { assessReadiness, type ReadinessInput } from "../overview/readiness.js";
 import type { CallerMesh } from "../mesh.js";
 import type { RouteContext } from "./context.js";
 
@@ -20,11 +21,45 @@ export interface MeshCondition {
   readonly machineCount: number | undefined;
 }
 
+type MeshContext = Omit<RouteContext, "meshOf" | "machine">;
+
 /** Reports a missing leader instead of waiting for one. */
 export async function readCondition(
   mesh: CallerMesh,
-  { config, directory, redisTopology, certificates, access }: RouteContext,
+  context: MeshContext,
 ): Promise<MeshCondition> {
+  const { directory, certificates, access } = context;
+  const state = await readState(mesh, context);
+  const { cluster, leader, redis } = state;
+  const isContainerized = runsInContainer(process.env);
+  const report = {
+    ...healthReport({
+      cluster,
+      leader,
+      registryError: directory.redisError,
+      certificateProblem: certificates?.problem ?? access?.problem,
+    }),
+    faultTolerance: assessFaultTolerance({ cluster, redis, isContainerized }),
+    readiness: assessReadiness(state),
+  };
+  return { report, redis, machineCount: cluster && machineCountOf(cluster) };
+}
+
+/** Undefined if the gateway does not belong to a node's machine. */
+export function machineReadinessOf(context: MeshContext): MachineReadiness | undefined {
+  const { mesh, config } = context;
+  if (config.nodes.id === undefined) return undefined;
+  return new MachineReadiness(config.nodes.id, {
+    readMesh: () => readState(mesh, context),
+    readCluster: () => orUndefined(mesh.cluster("short")),
+    monotonicMs: () => performance.now(),
+  });
+}
+
+async function readState(
+  mesh: CallerMesh,
+  { config, directory, redisTopology }: MeshContext,
+): Promise<ReadinessInput> {
   const [cluster, leader, topology] = await Promise.all([
     orUndefined(mesh.cluster("short")),
     orUndefined(mesh.workers("short")),
@@ -35,17 +70,6 @@ export async function readCondition(
     topology,
     (host) => machines.find(({ addresses }) => addresses.includes(host))?.host ?? host,
   );
-  const isContainerized = runsInContainer(process.env);
   const [registered, wantedVoters] = [directory.records(), config.nodes.voters];
-  const report = {
-    ...healthReport({
-      cluster,
-      leader,
-      registryError: directory.redisError,
-      certificateProblem: certificates?.problem ?? access?.problem,
-    }),
-    faultTolerance: assessFaultTolerance({ cluster, redis, isContainerized }),
-    readiness: assessReadiness({ cluster, leader, redis, registered, wantedVoters }),
-  };
-  return { report, redis, machineCount: cluster && machineCountOf(cluster) };
+  return { cluster, leader, redis, registered, wantedVoters };
 }

@@ -1,0 +1,223 @@
+// The directory that `taskmesh init --kubernetes` maintains. It has the folders of the administrator and the
+// applications, and values for the Helm chart in place of the machines' folders.
+import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { z } from "zod";
+import { CONNECTION_STRING_VARIABLE } from "../../contract/input/connection-string.js";
+import { joinHostPort } from "../../contract/input/host-port.js";
+import type { ListTokensResponse } from "../../gen/mesh/v1/token.js";
+import { parseFile } from "../../security/access/token-file.js";
+import { CertificateFolder } from "../../security/tls/certificate-folder.js";
+import { usageError } from "../../tooling/exit.js";
+import { DEFAULT_DAYS, LOCAL_HOSTS } from "../commands/security/certs.js";
+import { NODES_FILE } from "../connect/mesh-addresses.js";
+import { addToken, writeAdmin } from "./admin-folder.js";
+import { createFolder, updateApplicationFolder } from "./deployment.js";
+import {
+  CERTS_FOLDER,
+  CONNECTION_STRING_FILE,
+  newPassword,
+  OWNER_ONLY,
+  productionSettings,
+  TOKENS_FILE,
+  updateSecretFile,
+  withSettings,
+} from "./machine-config.js";
+import { mergeTokens } from "./token-merge.js";
+
+/** Leaves room for the suffixes of the chart's resources, whose names can have 63 characters. */
+const RESOURCE_NAME = /^[a-z]([a-z\d-]{0,38}[a-z\d])?$/;
+const MONITOR = "prometheus";
+
+const texts = z.record(z.string(), z.string());
+const valuesFile = z.object({
+  fullnameOverride: z.string(),
+  namespaceOverride: z.string(),
+  replicas: z.int(),
+});
+const secretsFile = z.object({
+  redis: z.object({ url: z.string().optional() }).optional(),
+  secrets: z.object({ files: texts.optional() }).optional(),
+});
+
+export interface Image {
+  readonly repository: string;
+  readonly tag: string;
+  readonly digest: string;
+}
+
+/** What is undefined stays as it is in an existing mesh. */
+export interface ReleaseRequest {
+  readonly directory: string;
+  readonly namespace: string;
+  readonly image: Image | undefined;
+  readonly replicas: number | undefined;
+  readonly mesh: string | undefined;
+  readonly redisUrl: string | undefined;
+  readonly refresh: boolean;
+  readonly meshTokens?: ListTokensResponse | undefined;
+}
+
+export interface Release {
+  /** Of the Helm release, the StatefulSet and the mesh. */
+  readonly name: string;
+  readonly namespace: string;
+  readonly valuesFile: string;
+  readonly secretsFile: string;
+  readonly admin: string;
+  readonly application: string;
+  readonly hasToken: boolean;
+}
+
+/** Creates what is missing, and derives the secrets from the admin folder again. */
+export async function writeRelease(request: ReleaseRequest): Promise<Release> {
+  const { directory, namespace, image } = request;
+  const admin = path.join(directory, "admin");
+  const folder = path.join(directory, "kubernetes");
+  const files = {
+    valuesFile: path.join(folder, "values.json"),
+    secretsFile: path.join(folder, "secrets.json"),
+  };
+  if (existsSync(folder)) requireSameRelease(request, files);
+  else await createRelease(request, admin, folder);
+  const values = readJson(files.valuesFile, valuesFile);
+  const { fullnameOverride: name } = values;
+  const replicas = request.replicas ?? values.replicas;
+
+  const pods = Array.from({ length: replicas }, (_, ordinal) => `${name}-${ordinal}`);
+  const domain = `${name}-headless.${namespace}.svc`;
+  await issueMissingCertificates(admin, { name, namespace, domain, pods });
+  const { grpcPort } = productionSettings().common.nodes;
+  const nodes = pods.map((pod) => joinHostPort(`${pod}.${domain}`, grpcPort));
+  updateSecretFile(path.join(admin, NODES_FILE), `${nodes.join("\n")}\n`);
+  mergeTokens(admin, request.meshTokens, undefined);
+  const { application, hasToken } = await updateApplicationFolder(request);
+
+  const { secrets } = readJson(files.secretsFile, secretsFile);
+  const connectionFile = path.join(application, CONNECTION_STRING_FILE);
+  updateJson(files.secretsFile, {
+    "secrets.files": { ...secrets?.files, ...podFiles(admin) },
+    "secrets.connection": hasToken
+      ? { [CONNECTION_STRING_VARIABLE]: read(connectionFile).trim() }
+      : {},
+    "secrets.monitoring": monitoringFiles(admin),
+  });
+  updateJson(files.valuesFile, { replicas, ...(image && { image }) });
+  return { name, namespace, ...files, admin, application, hasToken };
+}
+
+async function createRelease(
+  { directory, namespace, image, mesh = "taskmesh", redisUrl }: ReleaseRequest,
+  admin: string,
+  folder: string,
+): Promise<void> {
+  if (existsSync(path.join(directory, "application"))) {
+    throw usageError(
+      `${directory} holds a mesh without a kubernetes folder: restore that folder, or choose another --out for a new mesh`,
+    );
+  }
+  if (image === undefined)
+    throw usageError("a new mesh requires --image: build the Dockerfile, and push it");
+  if (!RESOURCE_NAME.test(mesh)) {
+    throw usageError(
+      `--mesh ${mesh}: on Kubernetes, use at most 40 characters, starting with a letter and not ending with -`,
+    );
+  }
+  await createFolder(admin, async (target) => {
+    await writeAdmin(target, mesh);
+    addToken(target, MONITOR, "read");
+  });
+  const passwords = {
+    TASKMESH_REDIS_PASSWORD: newPassword(),
+    TASKMESH_REDIS_SENTINEL_PASSWORD: newPassword(),
+  };
+  const contents = {
+    "values.json": {
+      ...{ fullnameOverride: mesh, namespaceOverride: namespace, image, replicas: 3 },
+      "config.mesh": mesh,
+    },
+    "secrets.json":
+      redisUrl === undefined ? { "secrets.redis": passwords } : { "redis.url": redisUrl },
+  };
+  await createFolder(folder, (target) => {
+    for (const [file, settings] of Object.entries(contents))
+      writeFileSync(path.join(target, file), withSettings("{}\n", settings), OWNER_ONLY);
+  });
+}
+
+function requireSameRelease(
+  { directory, namespace, mesh, redisUrl }: ReleaseRequest,
+  files: Pick<Release, "valuesFile" | "secretsFile">,
+): void {
+  const reject = (problem: string): never => {
+    throw usageError(`${directory} ${problem}, or choose another --out for a new mesh`);
+  };
+  const { fullnameOverride: name, namespaceOverride } = readJson(files.valuesFile, valuesFile);
+  if (!existsSync(path.join(directory, "admin"))) reject("has no admin folder: restore it");
+  if (namespace !== namespaceOverride)
+    reject(`holds a mesh in the namespace ${namespaceOverride}: pass that to --kubernetes`);
+  if (mesh !== undefined && mesh !== name) reject(`holds mesh ${name}: omit --mesh`);
+  if (redisUrl !== undefined && redisUrl !== readJson(files.secretsFile, secretsFile).redis?.url)
+    reject("holds a mesh with another Redis: omit --redis");
+}
+
+interface Names {
+  readonly name: string;
+  readonly namespace: string;
+  /** Of the pods' host names. */
+  readonly domain: string;
+  readonly pods: readonly string[];
+}
+
+/** The pods share one gateway certificate, because a Service leads to any of them. */
+async function issueMissingCertificates(
+  admin: string,
+  { name: mesh, namespace, domain, pods }: Names,
+): Promise<void> {
+  const authority = new CertificateFolder(path.join(admin, CERTS_FOLDER), mesh);
+  const services = [mesh, `${mesh}.${namespace}`, `${mesh}.${namespace}.svc`];
+  const withDomain = (...hosts: string[]): string[] => [
+    ...hosts.flatMap((host) => [host, `${host}.cluster.local`]),
+    ...[`${mesh}.${namespace}.svc.cluster.local`, ...services, ...LOCAL_HOSTS],
+  ];
+  const wanted = [
+    ...pods.map((pod) => ["node", pod, withDomain(`${pod}.${domain}`)] as const),
+    ["gateway", "gateway", withDomain(`*.${domain}`)] as const,
+    ["client", MONITOR, []] as const,
+  ];
+  const issued = authority.list().map(({ identity }) => identity);
+  for (const [role, name, hosts] of wanted) {
+    if (!issued.some((one) => one.role === role && one.name === name))
+      await authority.issue({ mesh, role, name }, hosts, DEFAULT_DAYS);
+  }
+}
+
+/** It includes former pods, which may still be running while the mesh shrinks. */
+function podFiles(admin: string): Record<string, string> {
+  const certs = path.join(admin, CERTS_FOLDER);
+  const names = readdirSync(certs).filter((file) =>
+    /^(ca\.crt|(gateway|node-.+)\.(crt|key))$/.test(file),
+  );
+  const files = [...names.map((name) => path.join(certs, name)), path.join(admin, TOKENS_FILE)];
+  return Object.fromEntries(files.map((file) => [path.basename(file), read(file)]));
+}
+
+function monitoringFiles(admin: string): Record<string, string> {
+  const certificate = path.join(admin, CERTS_FOLDER, `client-${MONITOR}`);
+  return {
+    "ca.crt": read(path.join(admin, CERTS_FOLDER, "ca.crt")),
+    "tls.crt": read(`${certificate}.crt`),
+    "tls.key": read(`${certificate}.key`),
+    token: read(path.join(admin, `${MONITOR}.token`)).trim(),
+  };
+}
+
+const read = (file: string): string => readFileSync(file, "utf8");
+
+function readJson<T>(file: string, schema: z.ZodType<T>): T {
+  return parseFile(file, read(file), schema);
+}
+
+function updateJson(file: string, settings: Readonly<Record<string, unknown>>): void {
+  updateSecretFile(file, withSettings(read(file), settings));
+}
