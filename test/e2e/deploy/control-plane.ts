@@ -13,15 +13,20 @@ import { waitFor } from "../../support/wait-for.js";
 
 const START_TIMEOUT_MS = 120_000;
 
-/** conda-forge has these in the packages etcd, kubernetes-server and kubernetes-client. */
-export const missingTools = ["etcd", "kube-apiserver", "kube-controller-manager", "kubectl"].filter(
-  (tool) => spawnSync("sh", ["-c", `command -v ${tool}`]).status !== 0,
-);
+/** conda-forge has these in the packages etcd, kubernetes-server, kubernetes-client and kubernetes-helm. */
+export const missingTools = [
+  "etcd",
+  "kube-apiserver",
+  "kube-controller-manager",
+  "kubectl",
+  "helm",
+].filter((tool) => spawnSync("sh", ["-c", `command -v ${tool}`]).status !== 0);
 
 export interface ControlPlane {
-  /** Returns the response body. A request body is sent as a merge patch. */
+  /** Returns the response body. The body of a PATCH is a merge patch. */
   readonly request: (method: string, url: string, body?: object) => Promise<string>;
-  readonly kubectl: (...args: readonly string[]) => Promise<void>;
+  readonly kubectl: (...args: readonly string[]) => Promise<string>;
+  readonly helm: (...args: readonly string[]) => Promise<string>;
 }
 
 /** @param defer receives the cleanup steps, to be run in reverse order */
@@ -66,7 +71,7 @@ export async function startControlPlane(
   async function request(method: string, url: string, body?: object): Promise<string> {
     const headers = {
       authorization: `Bearer ${token}`,
-      "content-type": "application/merge-patch+json",
+      "content-type": method === "PATCH" ? "application/merge-patch+json" : "application/json",
     };
     const response = await fetch(server + url, {
       method,
@@ -79,10 +84,13 @@ export async function startControlPlane(
     return text;
   }
 
-  async function kubectl(...args: readonly string[]): Promise<void> {
-    const flags = [`--kubeconfig=${kubeconfig}`, `--cache-dir=${file("cache")}`];
-    const { ok, output } = await runProgram("kubectl", [...flags, ...args]);
+  async function run(program: string, ...args: readonly string[]): Promise<string> {
+    const { ok, output } = await runProgram("env", [
+      ...[`KUBECONFIG=${kubeconfig}`, `KUBECACHEDIR=${file("cache")}`],
+      ...[program, ...args],
+    ]);
     if (!ok) throw new Error(output);
+    return output;
   }
 
   start("etcd", {
@@ -110,10 +118,10 @@ export async function startControlPlane(
   await waitFor("the API server is ready", () => request("GET", "/readyz"), START_TIMEOUT_MS);
   start("kube-controller-manager", {
     kubeconfig,
-    controllers: "statefulset,serviceaccount",
+    controllers: "statefulset,serviceaccount,pvc-protection,disruption",
     "use-service-account-credentials": true,
     "leader-elect": false,
     "secure-port": 0,
   });
-  return { request, kubectl };
+  return { request, kubectl: run.bind(undefined, "kubectl"), helm: run.bind(undefined, "helm") };
 }

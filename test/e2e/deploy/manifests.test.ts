@@ -133,7 +133,11 @@ describe("the manifests, parsed by their own tools", () => {
       const text = configs.flatMap(({ data }) => data?.["cluster.config.json"] ?? []);
       const file = path.join(folder, `${name}.json`);
       writeFileSync(file, text.join());
-      expect(loadSettings({}, file).metrics.port).toBe(9_464);
+      expect(loadSettings({}, file)).toMatchObject({
+        metrics: { port: 9_464 },
+        backups: { intervalMs: 21_600_000 },
+        redis: { failoverWaitMs: 20_000 },
+      });
     },
   );
 });

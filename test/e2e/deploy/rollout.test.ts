@@ -64,7 +64,7 @@ function isGuarded(pod: string): Promise<boolean> {
 }
 
 describe.skipIf(missingTools.length > 0)(
-  "a rollout (needs etcd, kube-apiserver, kube-controller-manager and kubectl)",
+  "a rollout (needs etcd, kube-apiserver, kube-controller-manager, kubectl and helm)",
   { timeout: TIMEOUT_MS },
   () => {
     beforeAll(async () => {

@@ -3,6 +3,7 @@ import {
   assessFaultTolerance,
   type FaultToleranceInput,
 } from "../../../src/gateway/overview/fault-tolerance.js";
+import { MachineReadiness } from "../../../src/gateway/overview/machine-readiness.js";
 import { assessReadiness, type ReadinessInput } from "../../../src/gateway/overview/readiness.js";
 import { WorkerState } from "../../../src/gen/mesh/v1/cluster_service.js";
 import { configSchema } from "../../../src/platform/config/schema.js";
@@ -116,6 +117,82 @@ describe("readiness", () => {
 
     expect(reasons.join("; ")).toMatch(expected);
     expect(ready).toBe(reasons.length === 0);
+  });
+});
+
+describe("the readiness of machine b", () => {
+  const workers = ["n0", "n1", "n2"].map((id) => ({ id, state: WorkerState.ACTIVE }));
+  const healthy = { cluster: clusterOn("abc"), leader: { workers }, redis: GROUP, registered: [] };
+  const lasting = (...faults: string[]) => {
+    const { cluster } = withFaults("abc", ...faults);
+    const findings = cluster.fitness.findings.map((one) => ({ ...one, lasting: true }));
+    return { cluster: { ...cluster, fitness: { findings } } };
+  };
+  const cIsDown = { cluster: clusterOn("abc", "c"), redis: groupOn("abc", "c") };
+  const noLeader = { cluster: { ...clusterOn("abc"), leaderId: "" } };
+  const copyingOn = (host: string) => {
+    const servers = GROUP.servers.map((one) =>
+      one.host === host ? { ...one, role: "unsynced-replica" } : one,
+    );
+    return { redis: { ...GROUP, servers } };
+  };
+  const members = clusterOn("abc").members.map((one) => ({ ...one, voter: one.id !== "n1" }));
+  const sentinels = GROUP.sentinels.map((one) => ({
+    ...one,
+    replicas: one.replicas.filter(({ host }) => host !== "b"),
+  }));
+
+  /** Checks once every 2 s. */
+  async function resultsOf(...states: object[]): Promise<boolean[]> {
+    const results: boolean[] = [];
+    const current = () =>
+      ({ ...healthy, wantedVoters: 3, ...states[results.length] }) as unknown as ReadinessInput;
+    const machine = new MachineReadiness("n1", {
+      readMesh: () => Promise.resolve(current()),
+      readCluster: () => Promise.resolve(current().cluster),
+      monotonicMs: () => 2_000 * results.length,
+    });
+    while (results.length < states.length) results.push(await machine.check());
+    return results;
+  }
+  const repeated = (state: object, count: number) => Array.from({ length: count }, () => state);
+
+  it.each<[string, object, boolean]>([
+    ["every machine works", {}, true],
+    ["another machine is down", cIsDown, true],
+    ["another machine's Redis has failed", { ...lasting("n2 redis"), ...copyingOn("c") }, true],
+    ["its link to a failed machine is lossy", lasting("n2 node", "n1 link n2"), true],
+    ["another machine has not joined", { registered: [{ id: "n3" }] }, true],
+    ["there is no leader", noLeader, false],
+    ["it has not joined", { cluster: clusterOn("a"), redis: groupOn("a") }, false],
+    ["it replays its log", withFaults("abc", "n1 log"), false],
+    ["it is not a voter yet", { cluster: { ...clusterOn("abc"), members } }, false],
+    ["its replica copies", copyingOn("b"), false],
+    ["no Sentinel knows its replica", { redis: { ...GROUP, sentinels } }, false],
+    ["a working machine cannot reach it", lasting("n0 link n1"), false],
+    ["its restart still affects another machine", copyingOn("c"), false],
+  ])("after a start, if %s", async (_, state, isReady) => {
+    expect(await resultsOf(state, state)).toEqual([false, isReady]);
+  });
+
+  it.each<[string, object]>([
+    ["another machine is down", cIsDown],
+    ["its replica copies a new primary", { ...lasting("n1 redis"), ...copyingOn("b") }],
+    ["it cannot use the primary", lasting("n1 redis-access")],
+  ])("stays while %s", async (_, state) => {
+    expect((await resultsOf({}, {}, ...repeated(state, 30))).lastIndexOf(false)).toBe(0);
+  });
+
+  it.each<[string, object]>([
+    ["a leader", noLeader],
+    ["its disk", lasting("n1 disk")],
+  ])("ends after 10 s without %s, and returns only with the full checks", async (_, fault) => {
+    const results = await resultsOf(
+      ...[{}, {}, ...repeated(fault, 5), {}],
+      ...[...repeated(fault, 6), ...repeated(copyingOn("b"), 2), {}, {}],
+    );
+
+    expect(results.map(Number).join("")).toBe("01111111" + "111110" + "0001");
   });
 });
 

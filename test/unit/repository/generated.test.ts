@@ -28,6 +28,13 @@ describe("generated files", () => {
     await expect(await render()).toMatchFileSnapshot(`../../../docs/reference/${file}`);
   });
 
+  // Helm reads no file outside the chart, and npm packs no links.
+  test("the chart's copy of the alerts is up to date (npm run docs:reference)", async () => {
+    await expect(read("deploy/prometheus/taskmesh.rules.yml")).toMatchFileSnapshot(
+      "../../../deploy/helm/taskmesh/files/taskmesh.rules.yml",
+    );
+  });
+
   test("typescript-sdk.md is up to date (npm run docs:reference)", async () => {
     buildCli();
 

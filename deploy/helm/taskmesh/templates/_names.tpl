@@ -45,6 +45,6 @@ labels:
 {{- define "taskmesh.image" -}}
 {{- with .Values.image -}}
 {{- required "image.repository is empty: set it to the image that you built from the Dockerfile" .repository -}}
-{{- if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $.Chart.AppVersion }}{{ end -}}
+{{- if .digest }}@{{ .digest }}{{ else }}:{{ kindIs "string" .tag | ternary .tag (int64 .tag) | default $.Chart.AppVersion }}{{ end -}}
 {{- end -}}
 {{- end -}}

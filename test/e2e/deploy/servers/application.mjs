@@ -10,7 +10,8 @@ import { createWorker } from "taskmesh/worker";
 
 const [mode, amount] = process.argv.slice(2);
 const { TASKMESH_NODES: nodes, TASKMESH_TOKEN: token, CERTS: tls } = process.env;
-const mesh = { nodes: nodes.split(","), token, tls };
+// Without options, the SDK reads TASKMESH_CONNECTION_STRING.
+const mesh = nodes === undefined ? {} : { nodes: nodes.split(","), token, tls };
 const client = await connect(mesh);
 
 if (mode === "flood") await flood(Number(amount));

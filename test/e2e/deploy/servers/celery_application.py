@@ -14,7 +14,8 @@ from celery import Celery
 
 import taskmesh.celery  # noqa: F401
 
-app = Celery("shop", broker=f"taskmesh://?tls={os.environ['CERTS']}")
+options = f"?tls={os.environ['CERTS']}" if "CERTS" in os.environ else ""
+app = Celery("shop", broker=f"taskmesh://{options}")
 
 
 def record(event, data, **details):

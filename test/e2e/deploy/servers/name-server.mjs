@@ -1,5 +1,5 @@
-// A DNS server for the names in /etc/hosts. It responds with SERVFAIL while the file "failing" exists, and creates
-// the file "listening" once it has started. The message format is that of RFC 1035, section 4.1.
+// A DNS server for the names in /etc/hosts and the file "records". It responds with SERVFAIL while the file "failing"
+// exists, and creates the file "listening" once it has started. The message format is that of RFC 1035, section 4.1.
 import { createSocket } from "node:dgram";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 
@@ -40,6 +40,6 @@ function responseTo(query) {
 }
 
 function addressOf(name) {
-  const lines = readFileSync("/etc/hosts", "utf8").split("\n");
+  const lines = ["/etc/hosts", "records"].flatMap((file) => readFileSync(file, "utf8").split("\n"));
   return lines.map((line) => line.split(" ")).find(([, host]) => host === name)?.[0];
 }

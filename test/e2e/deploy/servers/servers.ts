@@ -69,6 +69,8 @@ export class Servers {
   readonly #cluster = path.join(this.#home, "taskmesh-cluster");
   readonly #applicationFolder = path.join(this.#home, "application");
   #hosts: readonly string[] = [];
+  /** If set, applications get only this, and find the mesh through the name server. */
+  connectionString: string | undefined;
 
   get hosts(): readonly string[] {
     return this.#hosts;
@@ -308,8 +310,28 @@ export class Servers {
       celery: [...python, "-m", "celery", ...worker],
       publisher: [...python, path.join(folder, "celery_application.py"), ...args],
     };
-    for (const [name, command] of Object.entries(commands))
-      this.#start(CLIENT, name, command, this.#applicationSettings());
+    const { connectionString } = this;
+    for (const [name, command] of Object.entries(commands)) {
+      if (connectionString === undefined)
+        this.#start(CLIENT, name, command, this.#applicationSettings());
+      else {
+        const settings = {
+          TASKMESH_CONNECTION_STRING: connectionString,
+          JOURNAL: this.journal.file,
+        };
+        this.#start(CLIENT, name, this.names.asClient(command), settings);
+      }
+    }
+  }
+
+  async killApplications(): Promise<void> {
+    await this.kill("node", "celery", "publisher");
+  }
+
+  /** Runs a command on the applications' machine. */
+  asApplication(connectionString: string, ...args: string[]): Promise<string> {
+    const command = [this.#command, ...args, "--connection-string", connectionString];
+    return this.network.exec("ip", "netns", "exec", CLIENT, ...this.names.asClient(command));
   }
 
   /** Runs application.mjs until it exits. */
@@ -319,8 +341,12 @@ export class Servers {
     return this.network.exec("env", ...env, process.execPath, application, ...args);
   }
 
+  logFileOf(name: string): string {
+    return path.join(this.#home, `${name}.log`);
+  }
+
   logOf(name: string): string[] {
-    const file = path.join(this.#home, `${name}.log`);
+    const file = this.logFileOf(name);
     return existsSync(file) ? readFileSync(file, "utf8").split("\n").slice(0, -1) : [];
   }
 
@@ -365,7 +391,7 @@ export class Servers {
   }
 
   #start(host: string, name: string, command: readonly string[], settings: Settings): void {
-    const logged = ["sh", "-c", 'exec "$@" >>"$0" 2>&1', path.join(this.#home, `${name}.log`)];
+    const logged = ["sh", "-c", 'exec "$@" >>"$0" 2>&1', this.logFileOf(name)];
     this.network.start(host, [...logged, ...command], settings, name);
   }
 

@@ -1,0 +1,134 @@
+// Follows the procedures of the Kubernetes guide while applications run. Each test continues with the mesh that the
+// previous one left. The production scenario covers upgrades, a lost volume, tokens and a restore.
+import { X509Certificate } from "node:crypto";
+import { readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { afterAll, describe, expect, test } from "vitest";
+import { parseAllDocuments } from "yaml";
+import { POLL, serverTests, TIMEOUT_MS } from "../servers/server-tests.js";
+import { PORTS } from "../servers/servers.js";
+import { decoded } from "./kubelet.js";
+import { PODS, Release, SKIP_REASON } from "./release.js";
+
+const { servers, startApplications, expectNothingLost, expectFullService } =
+  serverTests(SKIP_REASON);
+const release = new Release(servers);
+afterAll(() => release.remove());
+
+const waitUntilMeshReady = () => release.taskmesh(PODS[0], "status", "--wait-ready");
+/** What has happened to the pods since the last call, other than starts. */
+const takeTroubles = () => release.takeEvents().filter((event) => !/ (created|ready)$/.test(event));
+
+describe("the chart's pods", { timeout: TIMEOUT_MS }, () => {
+  test("form a mesh on read-only files, and take backups", async () => {
+    await release.install();
+    servers.connectionString = await release.connectionString();
+    startApplications();
+
+    await expectFullService();
+    await expect.poll(() => release.exec(PODS[1], "ls", "/data/backups"), POLL).toMatch(/\.tgz/);
+    expect(await release.exec(PODS[1], "id", "-u")).toBe("1000\n");
+    for (const folder of ["/", "/secrets", "/etc/taskmesh"])
+      await expect(release.exec(PODS[1], "touch", `${folder}/new`)).rejects.toThrow("Read-only");
+    expect(takeTroubles()).toEqual([]);
+  });
+
+  test("can be scraped as their PodMonitor describes", async () => {
+    const manifests = await release.template("--set", "podMonitor.enabled=true");
+    const objects = parseAllDocuments(manifests).map((document) => document.toJS());
+    const { spec } = objects.find(({ kind }) => kind === "PodMonitor");
+    const [{ ports }] = objects.find(({ kind }) => kind === "StatefulSet").spec.template.spec
+      .containers;
+    const fileOf = async ({ name, key }) => {
+      const file = path.join(servers.network.dataDirOf("prometheus"), key);
+      writeFileSync(file, decoded(await release.kubelet.get(`secrets/${name}`))[key] ?? "");
+      return file;
+    };
+    const scrape = async ({ port: portName, scheme, tlsConfig, authorization }) => {
+      const { serverName, ca, cert, keySecret } = tlsConfig;
+      const port = ports.find(({ name }) => name === portName).containerPort;
+      const token = authorization && readFileSync(await fileOf(authorization.credentials), "utf8");
+      return servers.network.exec(
+        "curl",
+        ...["-sS", "--fail", "--noproxy", "*", "--cacert", await fileOf(ca.secret)],
+        ...["--cert", await fileOf(cert.secret), "--key", await fileOf(keySecret)],
+        ...(token ? ["--oauth2-bearer", token] : []),
+        ...["--resolve", `${serverName}:${port}:${release.pod(PODS[0]).address}`],
+        `${scheme}://${serverName}:${port}/metrics`,
+      );
+    };
+    const [gateway, node] = spec.podMetricsEndpoints;
+
+    expect(await scrape(gateway)).toMatch(/^taskmesh_redis_replicas_in_sync\b.* 2$/m);
+    expect(await scrape(node)).toMatch(/^taskmesh_raft_has_leader\b.* 1$/m);
+  });
+
+  test("load renewed certificates without a restart", async () => {
+    await release.asAdmin("certs", "renew");
+    await release.init("--refresh");
+    await release.upgrade("--wait");
+
+    const certs = path.join(release.adminFolder, "certs");
+    const connect = `openssl s_client -cert "$0/client.crt" -key "$0/client.key" -connect "$1" </dev/null 2>&1 | openssl x509`;
+    for (const pod of PODS) {
+      for (const [part, port] of Object.entries(PORTS)) {
+        const file = part === "gateway" ? "gateway.crt" : `node-${pod}.crt`;
+        const renewed = String(new X509Certificate(readFileSync(path.join(certs, file))));
+        const address = `${release.pod(pod).address}:${port}`;
+        await expect
+          .poll(() => servers.network.exec("sh", "-c", connect, certs, address), POLL)
+          .toBe(renewed);
+      }
+    }
+    await expectFullService();
+    expect(release.takeEvents()).toEqual([]);
+  });
+
+  test("return after all were replaced at once, each at the address of another", async () => {
+    for (const [at, pod] of PODS.entries())
+      release.kubelet.nextAddresses.set(pod, release.pod(PODS.at(at - 1) ?? "").address);
+
+    await release.deletePods(PODS);
+
+    await release.waitUntilReady();
+    await waitUntilMeshReady();
+    await expectNothingLost();
+    expect(takeTroubles()).toEqual([]);
+  });
+
+  test("become ready while another is down, which pauses a rollout", async () => {
+    await release.pod(PODS[0]).lose();
+    await release.deletePods([PODS[1]]);
+    await release.waitUntilReady(PODS.slice(1));
+    release.takeEvents();
+
+    await release.init("--replicas", "4");
+    await release.upgrade();
+
+    const events = () => release.cluster.kubectl("get", "events");
+    await release.waitUntilReady(["taskmesh-3"]);
+    await expect.poll(events, POLL).toMatch(/taskmesh-2.*the rollout waits/);
+    expect(release.takeEvents()).toEqual(["taskmesh-3 created", "taskmesh-3 ready"]);
+    await expectNothingLost();
+  });
+
+  test("complete that rollout once it is replaced", async () => {
+    await release.deletePods([PODS[0]], "--force");
+
+    await release.cluster.kubectl("rollout", "status", "statefulset/taskmesh");
+
+    await waitUntilMeshReady();
+    await expectFullService();
+    expect(takeTroubles()).toEqual([]);
+  });
+
+  test("shrink after a drain", async () => {
+    await release.taskmesh(PODS[0], "drain", "taskmesh-3", "--wait", "2m");
+    await release.init("--replicas", "3");
+    await release.upgrade("--wait");
+
+    await waitUntilMeshReady();
+    await expectFullService();
+    expect(takeTroubles()).toEqual([]);
+  });
+});

@@ -1,0 +1,52 @@
+// Runs the production scenario on three machines from `init`, which start with the previous release.
+import { readFileSync } from "node:fs";
+import path from "node:path";
+import { describe, expect } from "vitest";
+import { buildRelease, hasHistory, type Release, RELEASES } from "../../compatibility/releases.js";
+import { serverTests } from "../servers/server-tests.js";
+import { type Platform, productionScenario } from "./scenario.js";
+
+const tests = serverTests(hasHistory ? "" : "requires the git history");
+const { servers } = tests;
+const backup = path.join(servers.network.dataDirOf("operator"), "backup.tgz");
+
+const machines: Platform = {
+  async install() {
+    const release = await buildRelease(RELEASES.at(-1) as Release);
+    await servers.bootstrap(path.join(release, "src/bootstrap/taskmesh.mjs"));
+    const file = path.join(servers.adminFolder, "../application/connection-string.txt");
+    return readFileSync(file, "utf8").trim();
+  },
+  async rollOutUpgrade() {
+    for (const host of servers.hosts) {
+      expect(await servers.network.stop(host)).toBe(0);
+      servers.start(host);
+      await servers.waitUntilReady();
+    }
+  },
+  async loseMachine() {
+    const host = await servers.concentrate();
+    await servers.network.disconnect(host);
+    await servers.kill(host);
+    return async () => {
+      await servers.init([...servers.hosts.filter((one) => one !== host), "n4"]);
+      servers.provision("n4");
+      servers.start("n4");
+      await servers.waitUntilReady();
+    };
+  },
+  tokens: (...args) => servers.asAdmin("tokens", ...args),
+  async backUp() {
+    await servers.onMachine("n4", "backup", backup);
+  },
+  async restore() {
+    const [first = "", ...others] = servers.hosts;
+    await Promise.all(servers.hosts.map((host) => servers.network.stop(host)));
+    await servers.onMachine(first, "restore", backup, "--yes");
+    for (const host of others) await servers.onMachine(host, "restore", "--join", "--yes");
+    servers.startExited();
+    await servers.waitUntilReady();
+  },
+};
+
+describe("a mesh on machines", () => productionScenario(machines, tests));
