@@ -83,6 +83,8 @@ export class AddressBook {
       if (addresses.includes(this.#chosen.get(host) ?? "")) continue;
       this.#chosen.delete(host);
       if (!unanimous || address === "") continue;
+      // It may have belonged to a machine that is down. Sentinel does not start with an address that is listed twice.
+      for (const [other, its] of this.#chosen) if (its === address) this.#chosen.delete(other);
       this.#chosen.set(host, address);
       this.#names.delete(address);
       this.#names.set(address, host);

@@ -38,7 +38,7 @@ export function createFitness(
     monitor,
     recordMachine: (problems) => {
       own.recordMachine(problems);
-      const { machines, lossyHosts, isLoadingSnapshot } = monitor;
+      const { liveMachines: machines, lossyHosts, isLoadingSnapshot } = monitor;
       return { machines, lossyHosts, isLoadingSnapshot };
     },
     start: (unreachableMembers) => {

@@ -83,6 +83,15 @@ export class FitnessMonitor implements NodeFitness {
     return this.#leaderReport?.machines ?? [];
   }
 
+  /**
+   * Omits the machines that are down. One that restarts at another address would otherwise restart the other Sentinels
+   * again and again, because its own announces the old address until its node is back.
+   */
+  get liveMachines(): MachineAddresses[] {
+    const silent = this.#mesh(this.#parts.raft.status()).members.filter((one) => one.isSilent);
+    return this.machines.filter(({ host }) => !silent.some(({ hosts }) => hosts[0] === host));
+  }
+
   /** Whether the leader is loading a snapshot into Redis. */
   get isLoadingSnapshot(): boolean {
     return this.#leaderReport?.loadsSnapshot ?? false;

@@ -87,7 +87,7 @@ export function agreedAddresses(
   const inUse = views
     .flat()
     .some(({ host, needsAddress }) => needsAddress && liveHosts.includes(host));
-  return [...hosts].sort().map((host) => {
+  const machines = [...hosts].sort().map((host) => {
     const lists = views.flatMap((view) => view.filter((one) => one.host === host));
     const [first, ...others] = lists.map(({ addresses }) => addresses);
     const shared = (first ?? []).filter((one) => others.every((list) => list.includes(one)));
@@ -98,4 +98,12 @@ export function agreedAddresses(
       inUse,
     };
   });
+  // The last known address of a lost machine may have been given to another.
+  const live = machines.filter(({ host }) =>
+    members.some((one) => one.hosts[0] === host && one.report !== undefined && !one.isSilent),
+  );
+  const isFree = (address: string): boolean => !live.some((one) => one.addresses.includes(address));
+  return machines.map((one) =>
+    live.includes(one) ? one : { ...one, addresses: one.addresses.filter(isFree) },
+  );
 }

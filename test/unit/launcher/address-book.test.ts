@@ -94,6 +94,30 @@ test.each([
   },
 );
 
+test("a machine that is down loses its address to one that restarts there", async () => {
+  const book = await AddressBook.open(folder, []);
+  const at = (host: string) => [{ host, addresses: ["10.0.0.1"], unanimous: true, inUse: true }];
+  book.update(at("a"));
+
+  book.update(at("b"));
+
+  expect(["a", "b"].map((host) => book.spelling(host))).toEqual(["a", "10.0.0.1"]);
+});
+
+test("an address that two names resolve to is that of the machine that runs", () => {
+  const resolved = ["a", "b"].map((host) => ({
+    host,
+    addresses: ["10.0.0.1"],
+    needsAddress: true,
+  }));
+  const members = ["a", "b"].map((host) => ({
+    ...{ id: host, address: "", hosts: [host], isVoter: true, isSilent: host === "a" },
+    report: { ...EMPTY, resolved },
+  }));
+
+  expect(agreedAddresses(members, false).map((one) => one.addresses)).toEqual([[], ["10.0.0.1"]]);
+});
+
 test("a new disk recognizes the address of a configured name, but does not adopt it", async () => {
   const book = await AddressBook.open(folder, ["10.0.0.2", "localhost"]);
 

@@ -48,7 +48,10 @@ spec:
     - name: isReady
       expression: oldObject.status.?conditions.orValue([]).exists(c, c.type == 'Ready' && c.status == 'True')
     - name: allAvailable
-      expression: params.status.?availableReplicas.orValue(0) >= [params.spec.replicas, params.status.replicas].max()
+      # While the mesh shrinks, the surplus pods must be gone first.
+      expression: >-
+        params.status.replicas == params.spec.replicas &&
+        params.status.?availableReplicas.orValue(0) == params.spec.replicas
   validations:
     - expression: "!variables.isGuarded || !variables.isReady || variables.allAvailable"
       reason: Forbidden

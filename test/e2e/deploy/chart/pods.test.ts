@@ -96,8 +96,9 @@ describe("the chart's pods", { timeout: TIMEOUT_MS }, () => {
     expect(takeTroubles()).toEqual([]);
   });
 
-  test("become ready while another is down, which pauses a rollout", async () => {
+  test("become ready at the address of one that is down, which pauses a rollout", async () => {
     await release.pod(PODS[0]).lose();
+    release.kubelet.nextAddresses.set(PODS[1], release.pod(PODS[0]).address);
     await release.deletePods([PODS[1]]);
     await release.waitUntilReady(PODS.slice(1));
     release.takeEvents();

@@ -98,6 +98,21 @@ class Mesh {
   }
 }
 
+test("a supervisor is given no address of a machine that is down", () => {
+  const mesh = new Mesh();
+  const hosts = IDS.map((id) => `host-${id}`);
+  const resolved = hosts.map((host) => ({ host, addresses: ["10.0.0.1"], needsAddress: true }));
+  for (const id of IDS) mesh.facts[id] = { resolved };
+  const live = () => mesh.at("n2").liveMachines.map(({ host }) => host);
+  mesh.run(3_000);
+  expect(live()).toEqual(hosts);
+
+  mesh.frozen.add("n3");
+  mesh.run(5_000);
+
+  expect(live()).toEqual(["host-n1", "host-n2"]);
+});
+
 test("every node knows while the leader loads a snapshot into Redis", () => {
   const mesh = new Mesh();
   const knows = () => IDS.map((id) => mesh.at(id).isLoadingSnapshot);
