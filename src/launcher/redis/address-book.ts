@@ -79,12 +79,13 @@ export class AddressBook {
     for (const { host, addresses, unanimous, inUse } of machines) {
       this.#isInUse = inUse;
       resolveInAdvance(host);
+      // The address of a machine that is down may have been given to this one.
+      for (const [other, its] of this.#chosen)
+        if (other !== host && addresses.includes(its)) this.#chosen.delete(other);
       const [address = ""] = addresses;
       if (addresses.includes(this.#chosen.get(host) ?? "")) continue;
       this.#chosen.delete(host);
       if (!unanimous || address === "") continue;
-      // It may have belonged to a machine that is down. Sentinel does not start with an address that is listed twice.
-      for (const [other, its] of this.#chosen) if (its === address) this.#chosen.delete(other);
       this.#chosen.set(host, address);
       this.#names.delete(address);
       this.#names.set(address, host);

@@ -96,12 +96,12 @@ test.each([
 
 test("a machine that is down loses its address to one that restarts there", async () => {
   const book = await AddressBook.open(folder, []);
-  const at = (host: string) => [{ host, addresses: ["10.0.0.1"], unanimous: true, inUse: true }];
-  book.update(at("a"));
+  const common = { addresses: ["10.0.0.1"], inUse: true };
+  book.update([{ ...common, host: "a", unanimous: true }]);
 
-  book.update(at("b"));
+  book.update([{ ...common, host: "b", unanimous: false }]);
 
-  expect(["a", "b"].map((host) => book.spelling(host))).toEqual(["a", "10.0.0.1"]);
+  expect(["a", "b"].map((host) => book.spelling(host))).toEqual(["a", "b"]);
 });
 
 test("an address that two names resolve to is that of the machine that runs", () => {

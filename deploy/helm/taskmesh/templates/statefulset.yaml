@@ -11,10 +11,9 @@ metadata:
 spec:
   serviceName: {{ $name }}-headless
   replicas: {{ int .Values.replicas }}
-  # No pod becomes ready before a majority runs.
+  # No pod becomes ready before a majority runs. There is no minReadySeconds, because the controller can lose that timer
+  # while the rollout guard rejects its requests.
   podManagementPolicy: Parallel
-  # Lets the workers reconnect before the next pod stops.
-  minReadySeconds: 10
   selector:
     matchLabels:
       {{- include "taskmesh.selector" . | nindent 6 }}

@@ -62,6 +62,8 @@ export class Kubelet {
   readonly events: string[] = [];
   /** Addresses for the next start of these pods. The others get one that was never used. */
   readonly nextAddresses = new Map<string, string>();
+  /** These pods stay pending. */
+  readonly unschedulable = new Set<string>();
   readonly pods = new Map<string, RunningPod>();
   readonly #records = new Map<string, string>();
   readonly #stop = new AbortController();
@@ -107,8 +109,9 @@ export class Kubelet {
       if (this.#stop.signal.aborted) return;
       for (const pod of this.pods.values())
         pod.update(items.find(({ metadata }) => metadata.uid === pod.uid));
-      for (const pod of items.filter(({ metadata }) => !this.pods.has(metadata.name))) {
+      for (const pod of items) {
         const { name } = pod.metadata;
+        if (this.pods.has(name) || this.unschedulable.has(name)) continue;
         const address = this.nextAddresses.get(name) ?? `10.9.0.${(this.#addressCount += 1)}`;
         this.nextAddresses.delete(name);
         const running = new RunningPod(this, pod, address);

@@ -97,8 +97,10 @@ describe("the chart's pods", { timeout: TIMEOUT_MS }, () => {
   });
 
   test("become ready at the address of one that is down, which pauses a rollout", async () => {
-    await release.pod(PODS[0]).lose();
     release.kubelet.nextAddresses.set(PODS[1], release.pod(PODS[0]).address);
+    release.kubelet.unschedulable.add(PODS[0]);
+    await release.pod(PODS[0]).lose();
+    await release.deletePods([PODS[0]], "--force");
     await release.deletePods([PODS[1]]);
     await release.waitUntilReady(PODS.slice(1));
     release.takeEvents();
@@ -113,8 +115,8 @@ describe("the chart's pods", { timeout: TIMEOUT_MS }, () => {
     await expectNothingLost();
   });
 
-  test("complete that rollout once it is replaced", async () => {
-    await release.deletePods([PODS[0]], "--force");
+  test("complete that rollout once it is scheduled", async () => {
+    release.kubelet.unschedulable.clear();
 
     await release.cluster.kubectl("rollout", "status", "statefulset/taskmesh");
 
