@@ -146,7 +146,6 @@ export async function startGateway(options: GatewayOptions): Promise<RunningGate
 function tokenFollowerOptions(mesh: MeshClient, host: string): TokenFollowerOptions {
   return {
     name: `the gateway on ${isWildcard(host) ? hostname() : host} (process ${process.pid})`,
-    prunesFile: false,
     call: (request, signal) =>
       // The follower retries, and a new attempt must not get a longer timeout.
       mesh.call("followTokens", request, { signal, retryForMs: 0 }).catch((error: unknown) => {

@@ -40,7 +40,7 @@ export async function restoreFile(mesh: TestMesh, file: string): Promise<string>
   if (blocker !== undefined) throw new Error(blocker);
   await restoreBackup(await planRestore(backup, [], false, undefined), {
     ...{ self: { id, address: mesh.addressOf(id) }, folder, meshName: mesh.config.mesh },
-    ...{ asideDir: path.join(dataDir, "replaced"), nowMs: Date.now() },
+    ...{ dataDir, asideDir: path.join(dataDir, "replaced"), nowMs: Date.now() },
   });
   return id;
 }

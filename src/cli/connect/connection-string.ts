@@ -14,12 +14,16 @@ import { meshAddresses } from "./mesh-addresses.js";
  * @param loaded the config of an admin folder, a machine or `taskmesh up`
  * @throws CertificateError if the CA file cannot be read
  */
-export function connectionStringOf(loaded: LoadedConfig, token: string | undefined): string {
+export function connectionStringOf(
+  loaded: LoadedConfig,
+  token: string | undefined,
+  nodes = meshAddresses(loaded),
+): string {
   const { config } = loaded;
   const authorities = authoritiesOf(config);
   const hasTls = authorities.length > 0;
   return formatConnectionString({
-    nodes: meshAddresses(loaded),
+    nodes,
     token,
     mesh: hasTls ? config.mesh : undefined,
     authorities,

@@ -63,6 +63,12 @@ function adminAddresses(config: Config, folder: string): readonly string[] {
   });
 }
 
+/** Whether `init` wrote this config for the administrator of machines or pods. */
+export function isAdminFolder({ config, file }: LoadedConfig): boolean {
+  const listsNodes = file !== undefined && existsSync(path.join(path.dirname(file), NODES_FILE));
+  return listsNodes || machineGateways(config).length > 0;
+}
+
 /** The machines that `init` was last given. Empty unless this is the config of an admin folder. */
 export function listedMachines({
   config,

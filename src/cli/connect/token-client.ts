@@ -6,6 +6,7 @@ import { isLoopback } from "../../contract/input/host-port.js";
 import type { RequestOf, ResponseOf } from "../../contract/operations.js";
 import type { LoadedConfig } from "../../platform/config/load.js";
 import type { Config } from "../../platform/config/schema.js";
+import { endpointOf } from "../../platform/redis/endpoint.js";
 import { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import { readToken } from "../../security/access/token-file.js";
@@ -15,7 +16,7 @@ import { nodeChannelCredentials } from "../../security/tls/grpc-credentials.js";
 import { exitLineOf } from "../../tooling/exit.js";
 import { withProgress } from "../terminal/progress.js";
 import { channelOf } from "../../tooling/credentials.js";
-import { machineGateways, meshAddresses } from "./mesh-addresses.js";
+import { isAdminFolder, machineGateways, meshAddresses } from "./mesh-addresses.js";
 
 /** Short, because tokens are also created before a mesh first starts. */
 const FIND_NODE_MS = 1_500;
@@ -24,7 +25,7 @@ const FIND_LEADER_MS = 10_000;
 
 const ACCESS_FAILURES = ["unauthenticated", "forbidden", "rate_limited", "no_credentials"];
 
-type TokenCall = "listTokens" | "addToken" | "revokeToken";
+type TokenCall = "getCluster" | "listTokens" | "addToken" | "revokeToken";
 
 /** `code` is that of the mesh's error, such as "no_node". */
 export interface TokenCallFailure {
@@ -42,11 +43,9 @@ export class TokenClient {
 
   /** Whether every process of the mesh reads this same token file, as with `taskmesh up`. */
   get sharesFile(): boolean {
-    const { config } = this.#loaded;
-    const { nodes, gateway, redis } = config;
-    const isAdminFolder = machineGateways(config).length > 0;
+    const { nodes, gateway, redis } = this.#loaded.config;
     const isLocal = isLoopback(nodes.host) && isLoopback(gateway.host);
-    return isLocal && nodes.id === undefined && !redis.supervised && !isAdminFolder;
+    return isLocal && nodes.id === undefined && !redis.supervised && !isAdminFolder(this.#loaded);
   }
 
   /**
@@ -87,7 +86,9 @@ export class TokenClient {
   }
 
   async #connect(): Promise<MeshClient> {
-    const records = meshAddresses(this.#loaded).map((address) => ({ id: address, address }));
+    const registered = await registeredAddresses(this.#loaded.config);
+    const addresses = new Set([...registered, ...meshAddresses(this.#loaded)]);
+    const records = [...addresses].map((address) => ({ id: address, address }));
     const mesh = new MeshClient({
       directory: { records: () => records, formation: undefined },
       channel: await (this.#usesProcessCredentials ? processChannel : administratorChannel)(
@@ -106,6 +107,16 @@ export class TokenClient {
     }
     return mesh;
   }
+}
+
+/** The config of a gateway that runs on its own names no node, so it finds them in Redis as that gateway does. */
+async function registeredAddresses(config: Config): Promise<readonly string[]> {
+  const endpoint = endpointOf(config);
+  if (endpoint === undefined || config.nodes.id !== undefined) return [];
+  const { readRedisEvidence, redisTargetOf } =
+    await import("../../node/recovery/redis-evidence.js");
+  const redis = await readRedisEvidence(redisTargetOf(config, endpoint), 0).catch(() => undefined);
+  return redis?.registered.map(({ address }) => address) ?? [];
 }
 
 /** The token of the environment, or else that of an admin folder. */

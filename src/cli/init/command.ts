@@ -14,7 +14,7 @@ import { toHostPort } from "../../platform/redis/endpoint.js";
 import { readTokenFile } from "../../security/access/token-file.js";
 import { ExitError, usageError } from "../../tooling/exit.js";
 import { CliCommand } from "../context.js";
-import { formatPairs, paint, print, printError } from "../terminal/output.js";
+import { formatPairs, paint, print } from "../terminal/output.js";
 import type { Deployment } from "./deployment.js";
 import type { Image, Release } from "./kubernetes.js";
 import { CHART_FOLDER, CONNECTION_STRING_FILE, TOKENS_FILE } from "./machine-config.js";
@@ -101,8 +101,21 @@ async function initPods(namespace: string, options: InitOptions): Promise<void> 
   if (replicas === 2) throw usageError("a mesh of two pods stops if either fails: use 1, 3 or 5");
   const image = options.image === undefined ? undefined : parseImage(options.image);
   const { writeRelease } = await import("./kubernetes.js");
+  const { unrevokedIds } = await import("./token-merge.js");
+  // The pods are often out of reach, so they are called only if updating their Secret is not enough.
+  const needsMesh = refresh && unrevokedIds(path.join(directory, "admin")).length > 0;
+  const meshTokens = needsMesh ? await runningMeshTokens(directory) : undefined;
   printRelease(
-    await writeRelease({ directory, namespace, image, replicas, mesh, redisUrl, refresh }),
+    await writeRelease({
+      directory,
+      namespace,
+      image,
+      replicas,
+      mesh,
+      redisUrl,
+      refresh,
+      meshTokens,
+    }),
   );
 }
 
@@ -119,13 +132,9 @@ async function runningMeshTokens(directory: string): Promise<ListTokensResponse 
   const file = path.join(directory, "admin", CONFIG_FILE);
   if (!existsSync(file)) return undefined;
   const { TokenClient } = await import("../connect/token-client.js");
+  const { syncWithMesh } = await import("./token-merge.js");
   const mesh = new TokenClient(loadConfig({ file, env: {} }));
-  const listed = await mesh.call("listTokens", {}).finally(() => mesh.close());
-  if (!("failure" in listed)) return listed;
-  printError(
-    `the mesh's tokens were not checked (${listed.failure.message}): copying the folders replaces any that were added or edited on a machine`,
-  );
-  return undefined;
+  return syncWithMesh(path.dirname(file), mesh).finally(() => mesh.close());
 }
 
 function section(title: string, lines: readonly string[]): void {

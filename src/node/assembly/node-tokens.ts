@@ -2,16 +2,17 @@
 import { QueueError } from "../../contract/errors.js";
 import { RPCS } from "../../contract/operations.js";
 import { stubOf } from "../../rpc/transport/unary-client.js";
+import { AddedTokensWriter, readAddedTokens } from "../../security/access/added-tokens-file.js";
 import { RevocationWriter } from "../../security/access/revocation-file.js";
-import type { TokenSet } from "../../security/access/token-set.js";
 import { detachedContext, type Forwarder } from "../api/forwarding/forwarding.js";
 import { LeaderTokens } from "../leadership/leader-tokens.js";
+import { LostTokenChanges } from "../leadership/lost-token-changes.js";
 import { members } from "./node-addresses.js";
 import type { Consensus } from "./node-consensus.js";
 import type { NodeParts } from "./node-parts.js";
 
 export function replicateTokens(
-  { id, config, access: { tokens }, logger }: NodeParts,
+  { id, config, access: { tokens }, meshId, storage, logger }: NodeParts,
   { raft, machine, leadership, version, startIndex }: Consensus,
   forwarder: Forwarder,
 ): LeaderTokens {
@@ -34,15 +35,20 @@ export function replicateTokens(
   machine.onRestored(onLogChange);
   leadership.onChange(() => leader.onLeadershipChange());
   if (tokens === undefined) return leader;
-  const writer = new RevocationWriter(config.nodes.dataDir, logger);
-  tokens.onPoll(() => void writer.save(tokens.set.revokedIds));
-  const revokeUnlogged = unloggedRevoker(tokens.set, leader, forwarder);
+  const { dataDir } = config.nodes;
+  const replaced = readAddedTokens(dataDir, storage.identity?.supersedes ?? []);
+  const lost = new LostTokenChanges(tokens.set, replaced?.tokens ?? [], leader, forwarder);
+  const revocations = new RevocationWriter(dataDir, logger);
+  const additions = new AddedTokensWriter(dataDir, id, meshId, logger);
+  tokens.onPoll(() => {
+    void revocations.save(tokens.set.revokedIds);
+    if (!lost.hasAdditions) additions.save(tokens.set.index, tokens.set.addedTokens);
+  });
   tokens.follow({
     name: id,
-    prunesFile: true,
     call: async (request, signal) => {
       // Until the leader has responded, the node's own log may only be behind.
-      if (request.knownIndex !== undefined) revokeUnlogged(signal);
+      if (request.knownIndex !== undefined) void lost.resubmit(signal);
       const context = { ...detachedContext(Date.now() + RPCS.followTokens.tryMs), signal };
       try {
         const { changes } = await forwarder.run(
@@ -63,31 +69,4 @@ export function replicateTokens(
     },
   });
   return leader;
-}
-
-/** Returns a function that puts lost revocations back into the log. It does not wait, and a later call retries. */
-function unloggedRevoker(
-  tokens: TokenSet,
-  leader: LeaderTokens,
-  forwarder: Forwarder,
-): (signal: AbortSignal) => void {
-  let isInFlight = false;
-  return (signal) => {
-    if (isInFlight || tokens.unloggedIds.length === 0) return;
-    isInFlight = true;
-    const request = { name: "", ids: [...tokens.unloggedIds] };
-    const context = { ...detachedContext(Date.now() + RPCS.revokeToken.tryMs), signal };
-    void forwarder
-      .run(
-        {
-          request,
-          repeat: "none",
-          stub: stubOf("revokeToken"),
-          local: (one) => leader.revoke(one),
-        },
-        context,
-      )
-      .catch(() => undefined)
-      .then(() => (isInFlight = false));
-  };
 }

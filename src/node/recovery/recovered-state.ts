@@ -76,15 +76,20 @@ export async function lastEntryTime(storage: RaftStorage): Promise<string | unde
   return undefined;
 }
 
-/** @throws RecoveryRefused, SnapshotUnreadable, VersionTooNew, LogCorrupt */
+/**
+ * @param adjust changes the replicated tables, given the index at which the log continues
+ * @throws RecoveryRefused, SnapshotUnreadable, VersionTooNew, LogCorrupt
+ */
 export async function recoveredState(
   source: SurvivingState,
   evidence: JumpEvidence,
+  adjust?: (machine: QueueMachine, index: number) => void,
 ): Promise<BootstrapSnapshot> {
   const machine = await replayTables(source);
   // A log without commands has no time.
   const atMs = source.last.atMs ?? (machine.lastAtMs || evidence.nowMs);
   const index = recoveredIndex({ index: source.last.index, atMs }, evidence);
+  adjust?.(machine, index);
   return { index, term: source.last.term, content: contentOf(source, machine, index) };
 }
 

@@ -23,6 +23,7 @@ import {
   type RecoveryResult,
   type SurvivorPlan,
 } from "./recovery.js";
+import { keepCurrentTokens } from "./restored-tokens.js";
 
 export interface ReplacedDisk extends Disk {
   readonly folder: string;
@@ -115,6 +116,8 @@ export interface RestoreOptions extends RecoveryOptions {
   readonly self: MemberAddress;
   /** The node's data directory. */
   readonly folder: string;
+  /** The machine's `nodes.dataDir`. */
+  readonly dataDir: string;
   readonly meshName: string;
   /** Receives the replaced directories. */
   readonly asideDir: string;
@@ -126,8 +129,12 @@ export interface RestoreOptions extends RecoveryOptions {
  */
 export async function restoreBackup(
   { backup, disks, supersedes }: RestorePlan,
-  { self, folder, meshName, asideDir, nowMs, aboveFence = 0 }: RestoreOptions,
+  { self, folder, dataDir, meshName, asideDir, nowMs, aboveFence = 0 }: RestoreOptions,
 ): Promise<RecoveryResult> {
+  const successors = disks.flatMap(({ identity }) =>
+    identity?.supersedes.includes(backup.meshId) === true ? [identity.meshId] : [],
+  );
+  const continuations = [backup.meshId, ...successors];
   const lastIndexes = disks.map(({ remains }) => remains?.lastIndex ?? 0);
   const knownIndex = Math.max(aboveFence, backup.redis?.index ?? 0, ...lastIndexes);
   const mesh = { meshId: ulid(), meshName, supersedes };
@@ -136,7 +143,12 @@ export async function restoreBackup(
     const source = await openRaftStorage({ dir: backup.folder });
     let recoveredIndex: number;
     try {
-      const state = await recoveredState(survivingStateOf(source), { nowMs, knownIndex });
+      const state = await recoveredState(
+        survivingStateOf(source),
+        { nowMs, knownIndex },
+        (machine, index) =>
+          keepCurrentTokens(machine.tokens, index, { dataDir, supersedes, continuations }),
+      );
       const target = await openRaftStorage({ dir: staged.stagingDir });
       const member = { ...self, id: nodeId(self.id) };
       await bootstrapFromSnapshot(target, member, mesh, state).finally(() => target.close());

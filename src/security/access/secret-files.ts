@@ -1,5 +1,7 @@
 // Watches token and key files for changes, and replaces them atomically.
 import {
+  accessSync,
+  constants,
   statSync,
   closeSync,
   existsSync,
@@ -149,6 +151,16 @@ export function replaceFile(path: string, content: () => string): void {
     throw isSystemError ? new AccessError(`${file} cannot be written (${codeOf(error)})`) : error;
   } finally {
     closeSync(fd);
+  }
+}
+
+/** False if the file exists in a directory that this process cannot write to. */
+export function isReplaceable(path: string): boolean {
+  try {
+    accessSync(dirname(realpathSync(path)), constants.W_OK);
+    return true;
+  } catch (error) {
+    return codeOf(error) === "ENOENT";
   }
 }
 

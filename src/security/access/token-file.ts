@@ -44,7 +44,7 @@ const grant = z.strictObject({
   queues: z.array(z.string()).readonly().optional(),
 });
 
-const storedToken = z.strictObject({
+export const storedTokenSchema = z.strictObject({
   name: z.string().refine(isName, NAME_RULE),
   id: z.string().regex(TOKEN_ID, "must be 12 hexadecimal digits"),
   salt: base64urlBytes(16),
@@ -61,10 +61,10 @@ const storedToken = z.strictObject({
   expiresAt: optionalTimestamp,
 });
 
-const tokenFile = z.strictObject({ tokens: z.array(storedToken).max(MAX_TOKENS) });
+const tokenFile = z.strictObject({ tokens: z.array(storedTokenSchema).max(MAX_TOKENS) });
 
 /** A stored token, with its name and grants. */
-export type StoredToken = Readonly<z.infer<typeof storedToken>>;
+export type StoredToken = Readonly<z.infer<typeof storedTokenSchema>>;
 
 /** Whether the token is that of nodes and gateways, which only token files can add or remove. */
 export function isMeshToken({ grants }: Pick<StoredToken, "grants">): boolean {
@@ -73,7 +73,7 @@ export function isMeshToken({ grants }: Pick<StoredToken, "grants">): boolean {
 
 /** @throws AccessError that names the first invalid field */
 export function parseStoredToken(content: unknown): StoredToken {
-  return validate("token", content, storedToken);
+  return validate("token", content, storedTokenSchema);
 }
 
 /** @throws AccessError if the file is missing, unreadable or not in the format of `taskmesh tokens` */
@@ -142,16 +142,14 @@ export function readSmallFile(file: string, maxBytes: number, remedy: string): s
 
 /**
  * Updates the file atomically.
- * @param target "existing" rejects a missing file instead of creating it
  * @throws AccessError, or whatever `change` throws
  */
 export function updateTokenFile(
   file: string,
   change: (tokens: readonly StoredToken[]) => readonly StoredToken[],
-  target?: "existing",
 ): void {
   replaceFile(file, () => {
-    const tokens = change(target === undefined && isMissing(file) ? [] : readTokenFile(file));
+    const tokens = change(isMissing(file) ? [] : readTokenFile(file));
     if (tokens.length > MAX_TOKENS)
       throw new AccessError(`at most ${MAX_TOKENS} tokens are allowed`);
     return `${JSON.stringify({ tokens }, null, 2)}\n`;

@@ -23,8 +23,6 @@ export interface TokenFollowerOptions {
     request: FollowTokensRequest,
     signal: AbortSignal,
   ) => Promise<FollowTokensResponse | undefined>;
-  /** Whether to delete revoked tokens from the file. */
-  readonly prunesFile: boolean;
 }
 
 export class TokenFollower {
@@ -60,7 +58,7 @@ export class TokenFollower {
   }
 
   async #follow(signal: AbortSignal): Promise<void> {
-    const { name: follower, call, prunesFile } = this.#options;
+    const { name: follower, call } = this.#options;
     while (!signal.aborted) {
       const fileTokens = this.#tokens.fileTokens.map(tokenMessage);
       const knownIndex = this.isCurrent ? this.#tokens.index : undefined;
@@ -73,7 +71,6 @@ export class TokenFollower {
         continue;
       }
       if (response?.changes !== undefined) this.#tokens.apply(response.changes);
-      if (prunesFile) this.#tokens.pruneFile();
       this.#respondedAtMs = performance.now();
       this.#responded.abort();
       if (response === undefined) await pause(OLD_LEADER_RETRY_MS, signal);

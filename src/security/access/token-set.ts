@@ -1,9 +1,9 @@
 // The tokens that a process accepts: those of its token file and those that the log has added, except those that the
 // log has revoked.
 import type { TokenChanges } from "../../gen/mesh/v1/token.js";
-import { AccessError, WatchedFile, type WatchedFileOptions } from "./secret-files.js";
+import { WatchedFile, type WatchedFileOptions } from "./secret-files.js";
 import type { GrantedPrincipal } from "./principal.js";
-import { isMeshToken, readTokenFile, type StoredToken, updateTokenFile } from "./token-file.js";
+import { isMeshToken, readTokenFile, type StoredToken } from "./token-file.js";
 import { storedToken } from "./token-messages.js";
 
 export interface KnownToken {
@@ -19,7 +19,6 @@ export interface TokenSetOptions extends Omit<WatchedFileOptions<unknown>, "read
 }
 
 export class TokenSet {
-  readonly #path: string;
   readonly #file: WatchedFile<readonly StoredToken[]>;
   #added: readonly StoredToken[] = [];
   /** Never shrinks, because a restored log can lack revocations. */
@@ -32,7 +31,6 @@ export class TokenSet {
   constructor({ revokedIds = [], ...options }: TokenSetOptions) {
     this.#revokedIds = new Set(revokedIds);
     this.#unloggedIds = revokedIds;
-    this.#path = options.file;
     this.#file = new WatchedFile({ ...options, read: readTokenFile });
   }
 
@@ -44,6 +42,11 @@ export class TokenSet {
   /** The contents of the token file. */
   get fileTokens(): readonly StoredToken[] {
     return this.#file.current;
+  }
+
+  /** The tokens that the log has added. */
+  get addedTokens(): readonly StoredToken[] {
+    return this.#added;
   }
 
   get revokedIds(): ReadonlySet<string> {
@@ -78,20 +81,6 @@ export class TokenSet {
     this.#index = index;
     this.#merged = undefined;
     this.check();
-  }
-
-  /** Deletes the revoked tokens from the file if it is writable. */
-  pruneFile(): void {
-    if (this.#file.current.every((token) => this.#isKept(token))) return;
-    try {
-      updateTokenFile(
-        this.#path,
-        (tokens) => tokens.filter((token) => this.#isKept(token)),
-        "existing",
-      );
-    } catch (error) {
-      if (!(error instanceof AccessError)) throw error;
-    }
   }
 
   /** Checks the file immediately. */

@@ -129,18 +129,13 @@ test("the admin token can be replaced in its file, and the audit log names its c
   expect(audited.join("")).toContain('"who":"ada"');
 });
 
-test("a revocation outlasts a token file that lists the token again", async () => {
+test("a revocation outlasts a token file that lists the token, which no node changes", async () => {
   // An earlier command changed only this file.
   updateTokenFile(adminFile, (all) => all.filter(({ name }) => name !== "filed"));
   const { code, stderr } = await tokens("remove", "filed");
-  const names = () => readTokenFile(machines.file).map(({ name }) => name);
   expect(code).toBe(0);
   await expectEverywhere(filed, "unauthenticated", stderr);
-  await expect.poll(names).not.toContain("filed");
-
-  writeFileSync(machines.file, originalFile);
-  await expect.poll(names).not.toContain("filed");
-  expect(await verdicts(filed)).toEqual(["unauthenticated"]);
+  expect(readFileSync(machines.file)).toEqual(originalFile);
 });
 
 test("a node that was stopped during a change knows it from its first call", async () => {

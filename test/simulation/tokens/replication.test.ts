@@ -100,7 +100,7 @@ class Node extends Follower {
       },
     };
     this.service = replicateTokens(
-      { id, config, access: { tokens: this.tokens }, logger } as never,
+      { id, config, access: { tokens: this.tokens }, meshId: "mesh", storage: {}, logger } as never,
       consensus as never,
       { run: ({ request }: { request: FollowTokensRequest }) => this.call(request) } as never,
     );
@@ -141,7 +141,7 @@ beforeEach(async () => {
   log = [];
   [n1, n2, gateway] = [new Node("n1"), new Node("n2"), new Follower("gateway")];
   leader = n1;
-  gateway.tokens.follow({ name: gateway.name, call: gateway.call, prunesFile: false });
+  gateway.tokens.follow({ name: gateway.name, call: gateway.call });
   await advance(10 * LATENCY_MS);
 });
 afterEach(() => void vi.useRealTimers().restoreAllMocks());
@@ -249,7 +249,7 @@ test("a revocation outlasts a token file that lists it again, and a log that lac
   const token = createToken("a");
   for (const one of [n1, n2, gateway]) one.writeFile(token);
   expect(await revoke(token)).toEqual({ unconfirmed: [], accepting: [] });
-  expect(readTokenFile(n2.file).map(({ name }) => name)).toEqual(["mesh"]);
+  expect(readTokenFile(n2.file).map(({ name }) => name)).toEqual(["mesh", "a"]);
 
   const stored = () => readRevocations(path.dirname(n2.file));
   await expect.poll(stored).toEqual([token.token.id]);

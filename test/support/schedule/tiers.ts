@@ -93,6 +93,7 @@ export const LONG_GROUPS: Readonly<Record<string, { tests: string[]; sources: st
       "migration/",
       "gateway/",
       "node/recovery/",
+      "security/access/",
       "sdk/bullmq/",
     ),
   },

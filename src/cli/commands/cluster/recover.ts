@@ -150,7 +150,12 @@ async function fromBackup(
     const recovered = await withProgress("restoring the mesh", () =>
       restoreBackup(plan, {
         self: { id, address: addressOf(options, config, id) },
-        ...{ folder, meshName: config.mesh, asideDir: move.asideDir },
+        ...{
+          folder,
+          dataDir: config.nodes.dataDir,
+          meshName: config.mesh,
+          asideDir: move.asideDir,
+        },
         ...{ nowMs: Date.now(), aboveFence: options.aboveFence },
       }),
     );

@@ -1,13 +1,19 @@
-// Adds, lists and revokes access tokens. A change goes to the token file first, and then through the mesh's log to
-// the other machines. Whatever the mesh does not confirm is reported as not yet in effect.
-import { existsSync, readFileSync } from "node:fs";
+// Adds, lists and revokes access tokens. A change goes to the token file first, unless that is read-only, and then
+// through the mesh's log to the other machines. Whatever the mesh does not confirm is reported as not yet in effect.
+import { existsSync, readFileSync, rmSync } from "node:fs";
 import path from "node:path";
+import { isLoopback } from "../../../contract/input/host-port.js";
 import { isName, NAME_RULE } from "../../../contract/input/identifiers.js";
 import type { ListTokensResponse, Token } from "../../../gen/mesh/v1/token.js";
 import { CONFIG_FILE, type LoadedConfig } from "../../../platform/config/load.js";
+import { toHostPort } from "../../../platform/redis/endpoint.js";
 import { newToken, tokenIdOf } from "../../../security/access/access-token.js";
 import { type Grant, grantsErrorOf, parseGrant, ROLES } from "../../../security/access/grants.js";
-import { createSecretFile, replaceFile } from "../../../security/access/secret-files.js";
+import {
+  createSecretFile,
+  isReplaceable,
+  replaceFile,
+} from "../../../security/access/secret-files.js";
 import {
   isMeshToken,
   readTokenFile,
@@ -16,8 +22,10 @@ import {
 } from "../../../security/access/token-file.js";
 import { tokenMessage } from "../../../security/access/token-messages.js";
 import { connectionStringOf } from "../../connect/connection-string.js";
+import { isAdminFolder } from "../../connect/mesh-addresses.js";
 import { type TokenCallFailure, TokenClient } from "../../connect/token-client.js";
 import { type CommonOptions, incompleteConfigOf } from "../../context.js";
+import { recordLogged } from "../../init/token-merge.js";
 import { ExitError, usageError, errorCodeOf, exitLineOf } from "../../../tooling/exit.js";
 import { paint, print, printError, printOutput } from "../../terminal/output.js";
 import { table } from "../../terminal/table.js";
@@ -40,6 +48,8 @@ interface Target {
   readonly loaded: LoadedConfig;
   /** Undefined if no configuration names the file. */
   readonly mesh: TokenClient | undefined;
+  /** Whether only the mesh can be changed, as in a pod with a mounted secret. */
+  readonly isReadOnly: boolean;
 }
 
 const NO_MESH: TokenCallFailure = {
@@ -52,30 +62,41 @@ const MESH_ROLE: TokenCallFailure = {
 export async function add(name: string, options: TokensOptions): Promise<void> {
   if (!isName(name)) throw usageError(`${name}: a name ${NAME_RULE}`);
   const { token, entry } = createToken(name, options);
-  await withTarget(options, async ({ file, loaded, mesh }) => {
-    const secret = options.connectionString === true ? connectionStringOf(loaded, token) : token;
+  await withTarget(options, async (target) => {
+    const { file, loaded, mesh } = target;
     const listed = isMeshToken(entry) ? MESH_ROLE : await listFrom(mesh);
-    const nameTaken = (where: string): ExitError =>
-      new ExitError(
-        `${where} already has a token for ${name}: remove it first, or choose another name`,
-      );
-    updateTokenFile(file, (stored) => {
+    const secret =
+      options.connectionString === true ? await reachableString(target, listed, token) : token;
+    const prepare = (stored: readonly StoredToken[]): readonly StoredToken[] => {
       const tokens = withoutRevoked(stored, listed);
-      if (tokens.some((one) => one.name === name)) throw nameTaken(file);
-      if (tokensOf(listed).some((one) => one.name === name)) throw nameTaken("the mesh");
+      if (tokens.some((one) => one.name === name)) throw nameTaken(file, name);
+      if (tokensOf(listed).some((one) => one.name === name)) throw nameTaken("the mesh", name);
       // Write the token first, so that it is not registered if it cannot be delivered.
       if (options.to !== undefined) writeSecret(options.to, secret, listed);
       return [...tokens, entry];
-    });
+    };
+    if (!target.isReadOnly) updateTokenFile(file, prepare);
+    else if ("failure" in listed) throw unchanged(file, listed);
+    else prepare(readTokenFile(file));
+    if (!("failure" in listed)) recordLogged(loaded, [entry.id], true);
+    const request = { token: tokenMessage(entry) };
+    const result =
+      "failure" in listed ? listed : ((await mesh?.call("addToken", request)) ?? NO_MESH);
+    if ("failure" in result && target.isReadOnly) {
+      if (options.to !== undefined) rmSync(options.to);
+      throw unchanged(file, result);
+    }
     if (options.to === undefined) print(secret);
     if (mesh === undefined) {
       printError(`now set access.tokensFile, or TASKMESH_ACCESS_TOKENS_FILE=${file}`);
+      if (secret !== token)
+        printError(
+          "the connection string is for a mesh on this machine: for another, run this command with its config",
+        );
       return;
     }
     if (options.to === undefined && secret === token && process.stdout.isTTY && !isMeshToken(entry))
-      offerConnectionString(loaded, token);
-    const result =
-      "failure" in listed ? listed : await mesh.call("addToken", { token: tokenMessage(entry) });
+      await offerConnectionString(target, listed, token);
     if ("unconfirmed" in result) reportUnconfirmed(result.unconfirmed, "reject");
     else if (!mesh.sharesFile) {
       printError(
@@ -88,10 +109,10 @@ export async function add(name: string, options: TokensOptions): Promise<void> {
 }
 
 export async function remove(name: string, options: TokensOptions): Promise<void> {
-  await withTarget(options, async ({ file, mesh }) => {
+  await withTarget(options, async ({ file, loaded, mesh, isReadOnly }) => {
     const filed = existsSync(file) ? readTokenFile(file).filter((one) => one.name === name) : [];
     // The file changes first, because the mesh may be slow to respond.
-    if (filed.length > 0)
+    if (filed.length > 0 && !isReadOnly)
       updateTokenFile(file, (tokens) => tokens.filter((one) => one.name !== name));
     const listed = await listFrom(mesh);
     const named = [
@@ -103,10 +124,12 @@ export async function remove(name: string, options: TokensOptions): Promise<void
     const blocked = named.some(hasMeshRole) ? MESH_ROLE : "failure" in listed ? listed : undefined;
     const result = blocked ?? (await mesh?.call("revokeToken", { name, ids })) ?? NO_MESH;
     if ("unconfirmed" in result) {
+      recordLogged(loaded, ids, false);
       print(`${paint("green", "removed")} the token of ${name}`);
       reportUnconfirmed(result.unconfirmed, "accept");
       return;
     }
+    if (isReadOnly) throw unchanged(file, result);
     const { code, message } = result.failure;
     // In these cases, changing the file is the whole job, as in earlier releases.
     const isFileOnly = ["no_config", "mesh_role", "not_upgraded"].includes(code);
@@ -178,7 +201,7 @@ async function withTarget(
     : [configAlongside(file)].find((one) => one && namesFile(one));
   const mesh = owner && new TokenClient(owner);
   try {
-    await action({ file, loaded: owner ?? configured, mesh });
+    await action({ file, loaded: owner ?? configured, mesh, isReadOnly: !isReplaceable(file) });
   } finally {
     await mesh?.close();
   }
@@ -213,6 +236,19 @@ function withoutRevoked(tokens: readonly StoredToken[], listed: Listed): readonl
 
 function hasMeshRole({ roles }: Token): boolean {
   return roles.includes("mesh");
+}
+
+function nameTaken(where: string, name: string): ExitError {
+  return new ExitError(
+    `${where} already has a token for ${name}: remove it first, or choose another name`,
+  );
+}
+
+function unchanged(file: string, { failure }: TokenCallFailure): ExitError {
+  return new ExitError(
+    `${file} is read-only, and no mesh has confirmed the change (${failure.message}): ` +
+      "run this command again once the mesh is reachable, or where the file can be written",
+  );
 }
 
 function unknownName(
@@ -286,10 +322,33 @@ function tokenIdIn(text: string): string | undefined {
   return tokenIdOf(/^taskmesh:\/\/:([^@]+)@\S+\s*$/.exec(text)?.[1] ?? text.trim());
 }
 
+/** The config of a machine or a gateway can lack the other nodes' addresses, so this prefers those of the mesh. */
+async function reachableString(
+  { loaded, mesh, isReadOnly }: Target,
+  listed: Listed,
+  token: string,
+): Promise<string> {
+  const { config } = loaded;
+  const knowsNodes = isAdminFolder(loaded) || (mesh?.sharesFile && !isReadOnly);
+  if (mesh === undefined || knowsNodes === true || "failure" in listed)
+    return connectionStringOf(loaded, token);
+  const cluster = await mesh.call("getCluster", { withoutCounts: true });
+  if ("failure" in cluster)
+    throw new ExitError(`the nodes' addresses are unknown: ${cluster.failure.message}`);
+  const addresses = cluster.members.map(({ address }) => address);
+  const local = addresses.find((address) => isLoopback(toHostPort(address).host));
+  const servesNetwork = !isLoopback(config.nodes.host) || !isLoopback(config.gateway.host);
+  if (local !== undefined && isReadOnly && servesNetwork)
+    throw new ExitError(
+      `other machines cannot reach the node at ${local}: set its nodes.advertise.host, or omit --connection-string`,
+    );
+  return connectionStringOf(loaded, token, addresses);
+}
+
 /** Only for a terminal: a script that captures the token would write this to its log. */
-function offerConnectionString(loaded: LoadedConfig, token: string): void {
+async function offerConnectionString(target: Target, listed: Listed, token: string): Promise<void> {
   try {
-    printError(`TASKMESH_CONNECTION_STRING='${connectionStringOf(loaded, token)}'`);
+    printError(`TASKMESH_CONNECTION_STRING='${await reachableString(target, listed, token)}'`);
   } catch (error) {
     // The certificates may not have been created yet.
     if (exitLineOf(error) === undefined) throw error;

@@ -1,0 +1,128 @@
+// A mesh from `taskmesh init`, whose machines run `taskmesh server` on loopback addresses. Each runs in a copy of its
+// folder, as on a real machine.
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync, chmodSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { withSettings } from "../../../src/cli/init/machine-config.js";
+import { cli, type ProcessResult, startCli, waitForExit } from "../built-cli.js";
+import { freePorts } from "../free-ports.js";
+import { waitFor } from "../wait-for.js";
+
+const CONFIG = "cluster.config.json";
+
+export interface LoopbackMeshOptions {
+  readonly name: string;
+  readonly hosts: readonly string[];
+  /** Default: each machine runs its own Redis. */
+  readonly redisUrl?: string;
+  /** By their dotted names. */
+  readonly settings?: Readonly<Record<string, unknown>>;
+}
+
+/** Returns the standard output. @throws if the command has failed */
+export async function outputOf(command: Promise<ProcessResult>): Promise<string> {
+  const { code, stdout, stderr } = await command;
+  if (code !== 0) throw new Error(`exit code ${code}: ${stderr}`);
+  return stdout.trim();
+}
+
+export class LoopbackMesh {
+  readonly ids: readonly string[];
+  readonly #root = mkdtempSync(path.join(tmpdir(), "taskmesh-loopback-"));
+  readonly #stops = new Map<string, () => Promise<unknown>>();
+
+  private constructor(
+    readonly hosts: readonly string[],
+    readonly grpcPort: number,
+  ) {
+    this.ids = hosts.map((_, at) => `n${at + 1}`);
+    chmodSync(this.#root, 0o755);
+  }
+
+  static async create(options: LoopbackMeshOptions): Promise<LoopbackMesh> {
+    const { name, hosts, redisUrl } = options;
+    const [grpcPort = 0, gatewayPort, metricsPort, redisPort, sentinelPort] = await freePorts(5);
+    const mesh = new LoopbackMesh(hosts, grpcPort);
+    await outputOf(mesh.init("--mesh", name, ...(redisUrl ? ["--redis", redisUrl] : [])));
+    const sentinels = hosts.map((host) => `${host}:${sentinelPort}`);
+    const settings = {
+      ...{ "nodes.grpcPort": grpcPort, "gateway.port": gatewayPort, "metrics.port": metricsPort },
+      ...(redisUrl === undefined && { "redis.port": redisPort, "redis.sentinels": sentinels }),
+      ...options.settings,
+    };
+    for (const file of mesh.ids.map((id) => mesh.pathOf(`init/${id}/${CONFIG}`)))
+      writeFileSync(file, withSettings(readFileSync(file, "utf8"), settings));
+    await outputOf(mesh.init());
+    mesh.copyFolders();
+    return mesh;
+  }
+
+  /** `init` writes to "init", and each machine's folder has its ID as its name. */
+  pathOf(name: string): string {
+    return path.join(this.#root, name);
+  }
+
+  read(name: string): string {
+    return readFileSync(this.pathOf(name), "utf8").trim();
+  }
+
+  init(...args: readonly string[]): Promise<ProcessResult> {
+    return cli(["init", ...this.hosts, "--out", this.pathOf("init"), ...args]);
+  }
+
+  copyFolders(): void {
+    for (const id of this.ids)
+      cpSync(this.pathOf(`init/${id}`), this.pathOf(id), { recursive: true });
+  }
+
+  admin(...args: readonly string[]): Promise<ProcessResult> {
+    return cli(args, {
+      TASKMESH_CONFIG: this.pathOf(`init/admin/${CONFIG}`),
+      TASKMESH_TOKEN_FILE: this.pathOf("init/admin/admin.token"),
+    });
+  }
+
+  on(id: string, ...args: readonly string[]): Promise<ProcessResult> {
+    return cli(args, { TASKMESH_CONFIG: this.pathOf(`${id}/${CONFIG}`) });
+  }
+
+  /** The distinct responses of the nodes to a token: "accepted", or else the error. */
+  async verdictsOn(token: string): Promise<string[]> {
+    const call = ["call", "mesh.v1.ClusterService/GetCluster", "{}", "--token", token, "--node"];
+    const results = await Promise.all(
+      this.hosts.map((host) => this.admin(...call, `${host}:${this.grpcPort}`)),
+    );
+    const verdicts = results.map(({ code, stderr }) => {
+      if (code === 0) return "accepted";
+      return stderr.includes("invalid or has been revoked") ? "rejected" : stderr;
+    });
+    return [...new Set(verdicts)];
+  }
+
+  async start(ids = this.ids): Promise<void> {
+    for (const id of ids) {
+      const child = startCli(["server", "--config", this.pathOf(`${id}/${CONFIG}`)]);
+      const exited = waitForExit(child);
+      this.#stops.set(id, () => (child.kill("SIGTERM"), exited));
+    }
+    await waitFor("the mesh is ready", () => outputOf(this.admin("status", "--wait-ready")));
+  }
+
+  async stop(ids = this.ids): Promise<void> {
+    await Promise.all(ids.map(async (id) => this.#stops.get(id)?.()));
+  }
+
+  /** Restores a backup on one machine of the stopped mesh, and starts them all. Returns the command's output. */
+  async restore(id: string, file: string, ...args: readonly string[]): Promise<string> {
+    const output = await outputOf(this.on(id, "restore", file, "--yes", ...args));
+    const others = this.ids.filter((one) => one !== id);
+    for (const other of others) await outputOf(this.on(other, "restore", "--join", "--yes"));
+    await this.start([id, ...others]);
+    return output;
+  }
+
+  async remove(): Promise<void> {
+    await this.stop();
+    rmSync(this.#root, { recursive: true, force: true, maxRetries: 5 });
+  }
+}
