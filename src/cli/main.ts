@@ -3,6 +3,7 @@ import { Command, CommanderError } from "commander";
 import { callCommand } from "./commands/cluster/call.js";
 import { backupCommand } from "./commands/cluster/backup.js";
 import { recoverCommand, restoreCommand } from "./commands/cluster/recover.js";
+import { resumeCopyCommand } from "./commands/cluster/resume-copy.js";
 import {
   cancelCommand,
   retryCommand,
@@ -126,6 +127,7 @@ export function program(): Command {
     compactCommand(),
     backupCommand(),
     restoreCommand(),
+    resumeCopyCommand(),
     recoverCommand(),
     configCommand(),
     certsCommand(),

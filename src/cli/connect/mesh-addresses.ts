@@ -41,7 +41,7 @@ function advertisedNodePort({ nodes }: Config): number {
 }
 
 /** Each machine that runs one of the mesh's own Sentinels also runs a node. */
-function machineAddresses(config: Config): readonly string[] {
+export function machineAddresses(config: Config): readonly string[] {
   const { supervised, sentinels } = config.redis;
   const peers = (supervised ? sentinels : []).map((sentinel) =>
     joinHostPort(toHostPort(sentinel).host, advertisedNodePort(config)),

@@ -49,6 +49,7 @@ export const QUEUE = table<
 >()({
   name: text.example("mail"),
   paused: flag,
+  pausedByCopy: flag.describe("Set if `taskmesh restore --copy` has paused it.").optional(),
   concurrency: count.nullable(0).example(3),
   rate: RATE.nullable(),
   weight: count.example(2),

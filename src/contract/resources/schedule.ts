@@ -63,6 +63,7 @@ export const SCHEDULE = table<
   owner: textOrNull.describe("The application whose sync manages the schedule."),
   task: TASK_TEMPLATE.from(({ task }) => requirePresent(task)),
   paused: flag,
+  pausedByCopy: flag.describe("Set if `taskmesh restore --copy` has paused it.").optional(),
   pausedByOperator: flag.describe(
     "Paused by the `pause` call, so a PUT that omits `paused` does not resume it.",
   ),

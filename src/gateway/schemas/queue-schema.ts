@@ -76,6 +76,7 @@ export const queueLimits = z.strictObject({
     .boolean()
     .describe("Must match the current state. Use `/pause` and `/resume` to change it.")
     .nullish(),
+  pausedByCopy: ignoredField,
   counts: ignoredField,
 });
 

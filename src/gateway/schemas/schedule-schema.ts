@@ -70,6 +70,7 @@ export const schedule = z.strictObject({
   name: repeatedName,
   owner: ignoredField,
   pausedByOperator: ignoredField,
+  pausedByCopy: ignoredField,
   finished: ignoredField,
   remaining: ignoredField,
   nextAt: ignoredField,

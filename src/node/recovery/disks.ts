@@ -29,6 +29,11 @@ export async function listDisks(nodesDir: string): Promise<readonly Disk[]> {
   return disks.flat();
 }
 
+/** The ID of a directory's mesh, after those of the meshes that it has replaced. */
+export function lineageOf(identity: StorageIdentity | undefined): string[] {
+  return identity === undefined ? [] : [...identity.supersedes, identity.meshId];
+}
+
 /** The reason against a recovery, if the disks show that it is unnecessary or already done. */
 export function objectionOf(
   disks: readonly Disk[],

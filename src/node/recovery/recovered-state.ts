@@ -130,7 +130,10 @@ async function* contentOf(
 }
 
 /** The surviving snapshot, or an empty one, followed by the surviving entries. */
-async function* framesOf({ snapshot, entries }: SurvivingState): AsyncGenerator<Frame, void, void> {
+export async function* framesOf({
+  snapshot,
+  entries,
+}: SurvivingState): AsyncGenerator<Frame, void, void> {
   if (snapshot === undefined) {
     const layout = { format: RECOVERED_FORMAT, stateLayout: STATE_LAYOUT };
     yield { $case: "header", value: { ...layout, redisIndex: 0, tableIndex: 0, lastAtMs: 0 } };

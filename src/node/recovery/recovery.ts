@@ -22,6 +22,7 @@ import { RecoveryRefused, rejectionFrom } from "./errors.js";
 import { lastEntryTime, recoveredState, survivingStateOf } from "./recovered-state.js";
 import {
   connectRedis,
+  lineageIn,
   type RedisEvidence,
   readRedisEvidence,
   type RedisTarget,
@@ -50,17 +51,19 @@ export interface SurvivorPlan {
  * Reports what a survivor's disk holds and what it is known to lack. Changes nothing.
  * @param target undefined if no Redis is configured
  * @param channel for calls to the other members; default: no TLS
+ * @param isCopy whether the folder is to become a separate mesh, so that the other members do not matter
  * @throws RecoveryRefused, DataFolderLocked while a node runs on the folder, LogCorrupt
  */
 export async function planFromSurvivor(
   folder: string,
   target: RedisTarget | undefined,
   channel?: ChannelCredentials,
+  isCopy = false,
 ): Promise<SurvivorPlan> {
   const { identity, remains, lastEntryAt } = await readDataDir(folder);
   const { serverId, meshId, meshName } = identity;
   const { voters, outgoing, learners } = remains.membership;
-  const isOther = ({ id }: { readonly id: string }): boolean => id !== serverId;
+  const isOther = ({ id }: { readonly id: string }): boolean => !isCopy && id !== serverId;
   const otherVoters = [...voters, ...outgoing].filter(isOther);
   const probe = (members: typeof otherVoters) => probeMembers(members, meshId, channel);
   const others = [
@@ -190,10 +193,7 @@ export async function recoverFromRedis(
     const meshId = ulid();
     const storage = await openRaftStorage({ dir: staged.stagingDir });
     try {
-      const known = [...evidence.supersedes, evidence.meshId, evidence.queueMeshId].filter(
-        (one) => one !== undefined,
-      );
-      const mesh = { meshId, meshName: target.mesh, supersedes: [...new Set(known)] };
+      const mesh = { meshId, meshName: target.mesh, supersedes: [...new Set(lineageIn(evidence))] };
       await bootstrapFromSnapshot(storage, { id: nodeId(options.nodeId), address }, mesh, state);
     } finally {
       await storage.close();

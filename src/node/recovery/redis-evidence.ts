@@ -37,6 +37,12 @@ export interface RedisEvidence {
   }[];
 }
 
+/** The IDs of the mesh in Redis, and of those that it has replaced. */
+export function lineageIn(redis: RedisEvidence | undefined): string[] {
+  const { supersedes = [], queueMeshId, meshId } = redis ?? {};
+  return [...supersedes, queueMeshId, meshId].filter((id) => id !== undefined);
+}
+
 export interface RedisTarget {
   readonly endpoint: RedisEndpoint;
   readonly mesh: string;

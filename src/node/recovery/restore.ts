@@ -13,7 +13,8 @@ import {
   type PersistedStateSummary,
 } from "../../raft/index.js";
 import type { MemberAddress } from "../membership/cluster-bootstrap.js";
-import { type Disk, fsyncPath, listDisks, StagedFolder } from "./disks.js";
+import { queuesOf, turnIntoCopy } from "./copy-state.js";
+import { type Disk, fsyncPath, lineageOf, listDisks, StagedFolder } from "./disks.js";
 import { rejectionFrom } from "./errors.js";
 import { recoveredState, survivingStateOf } from "./recovered-state.js";
 import {
@@ -23,6 +24,7 @@ import {
   type RecoveryResult,
   type SurvivorPlan,
 } from "./recovery.js";
+import { lineageIn } from "./redis-evidence.js";
 import { keepCurrentTokens } from "./restored-tokens.js";
 
 export interface ReplacedDisk extends Disk {
@@ -72,6 +74,8 @@ export interface RestorePlan {
   readonly disks: readonly ReplacedDisk[];
   /** The meshes whose data in Redis the restored one may overwrite. */
   readonly supersedes: readonly string[];
+  /** Whether the backup's mesh continues, and the restored one is separate from it. */
+  readonly isCopy: boolean;
   /** Why the plan must not be carried out. */
   readonly obstacle: string | undefined;
 }
@@ -82,15 +86,14 @@ export async function planRestore(
   disks: readonly ReplacedDisk[],
   ownsRedis: boolean,
   channel: ChannelCredentials | undefined,
+  isCopy = false,
 ): Promise<RestorePlan> {
   const { redis } = backup;
-  const sources = [{ ...backup, identity: await peekIdentity(backup.folder) }, ...disks];
-  const known = sources.flatMap(({ identity }) =>
-    identity === undefined ? [] : [...identity.supersedes, identity.meshId],
-  );
-  const inRedis = [...(redis?.supersedes ?? []), redis?.queueMeshId, redis?.meshId].filter(
-    (id) => id !== undefined,
-  );
+  const sources = isCopy
+    ? disks
+    : [{ ...backup, identity: await peekIdentity(backup.folder) }, ...disks];
+  const known = sources.flatMap(({ identity }) => lineageOf(identity));
+  const inRedis = lineageIn(redis);
   const isRedisReplaced = ownsRedis || inRedis.some((id) => known.includes(id));
   const supersedes = [...new Set([...known, ...(isRedisReplaced ? inRedis : [])])];
   const probes = sources.map(({ identity, remains }) => {
@@ -109,7 +112,7 @@ export async function planRestore(
   } else if (registered !== undefined) {
     obstacle = `${registered.id} is registered in Redis: stop every node first`;
   }
-  return { backup, disks, supersedes, obstacle };
+  return { backup, disks, supersedes, isCopy, obstacle };
 }
 
 export interface RestoreOptions extends RecoveryOptions {
@@ -128,7 +131,7 @@ export interface RestoreOptions extends RecoveryOptions {
  * @throws RecoveryRefused, StorageFailure, VersionTooNew
  */
 export async function restoreBackup(
-  { backup, disks, supersedes }: RestorePlan,
+  { backup, disks, supersedes, isCopy }: RestorePlan,
   { self, folder, dataDir, meshName, asideDir, nowMs, aboveFence = 0 }: RestoreOptions,
 ): Promise<RecoveryResult> {
   const successors = disks.flatMap(({ identity }) =>
@@ -143,12 +146,12 @@ export async function restoreBackup(
     const source = await openRaftStorage({ dir: backup.folder });
     let recoveredIndex: number;
     try {
-      const state = await recoveredState(
-        survivingStateOf(source),
-        { nowMs, knownIndex },
-        (machine, index) =>
-          keepCurrentTokens(machine.tokens, index, { dataDir, supersedes, continuations }),
-      );
+      const surviving = survivingStateOf(source);
+      const queues = isCopy ? await queuesOf(surviving) : undefined;
+      const state = await recoveredState(surviving, { nowMs, knownIndex }, (machine, index) => {
+        if (queues !== undefined) turnIntoCopy(machine, queues);
+        keepCurrentTokens(machine.tokens, index, { dataDir, supersedes, continuations });
+      });
       const target = await openRaftStorage({ dir: staged.stagingDir });
       const member = { ...self, id: nodeId(self.id) };
       await bootstrapFromSnapshot(target, member, mesh, state).finally(() => target.close());

@@ -11,6 +11,7 @@ import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
 /** A queue's current limits and usage, for diagnostics. */
 export interface QueueUsage {
   readonly paused: boolean;
+  readonly pausedByCopy?: boolean | undefined;
   readonly running: number;
   /** 0 means unlimited. */
   readonly concurrency: number;
@@ -18,7 +19,7 @@ export interface QueueUsage {
   readonly nextStartMs: number;
 }
 
-export interface KeyUsage extends Omit<QueueUsage, "paused"> {
+export interface KeyUsage extends Omit<QueueUsage, "paused" | "pausedByCopy"> {
   /** Whether the table of key rates is too full to track this key. */
   readonly isRateTableFull: boolean;
 }
@@ -111,7 +112,8 @@ export class QueueGates {
   usageOf(queue: string): QueueUsage {
     const { concurrency } = this.#speculative.limitsOf(queue);
     const nextStartMs = this.#speculative.nextStartMs(queue);
-    return { paused: this.isPaused(queue), running: this.running(queue), concurrency, nextStartMs };
+    const { paused = false, pausedByCopy } = this.#speculative.get(queue) ?? {};
+    return { paused, pausedByCopy, running: this.running(queue), concurrency, nextStartMs };
   }
 
   retentionOf(queue: string): QueueRetention | undefined {

@@ -118,6 +118,7 @@ export class QueueTable {
     const after = {
       name,
       paused: paused ?? before?.controls.paused ?? false,
+      ...(paused === undefined && before?.controls.pausedByCopy === true && { pausedByCopy: true }),
       limits: mergeLimits(before?.controls.limits ?? NO_LIMITS, limits, only),
       configured:
         configured?.weight === 0 ? undefined : (configured ?? before?.controls.configured),

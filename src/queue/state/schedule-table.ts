@@ -141,6 +141,7 @@ export class ScheduleTable {
       originMs,
       towardLimit: schedule.limit === undefined ? undefined : (usedCount ?? 0),
       pausedByOperator: schedule.paused && previous?.pausedByOperator === true,
+      pausedByCopy: schedule.paused ? previous?.pausedByCopy : undefined,
     });
   }
 
@@ -155,6 +156,7 @@ export class ScheduleTable {
       updatedAtMs: atMs,
       nextAtMs,
       pausedByOperator: paused,
+      pausedByCopy: undefined,
     });
   }
 

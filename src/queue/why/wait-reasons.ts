@@ -91,9 +91,11 @@ export class WaitReasons {
   }
 
   #queueReasons(queue: string): Reason[] {
-    const { paused, running, concurrency, nextStartMs } = this.#parts.gates.usageOf(queue);
+    const { paused, pausedByCopy, running, concurrency, nextStartMs } =
+      this.#parts.gates.usageOf(queue);
     const reasons: Reason[] = [];
-    if (paused) reasons.push(reason("queue_paused", `its queue ${queue} is paused`));
+    const cause = pausedByCopy === true ? ", because this mesh was restored as a copy" : "";
+    if (paused) reasons.push(reason("queue_paused", `its queue ${queue} is paused${cause}`));
     if (concurrency > 0 && running >= concurrency) {
       const message = `its queue ${queue} has a concurrency limit of ${concurrency}, with ${running} running`;
       reasons.push(reason("queue_concurrency", message, { count: running, limit: concurrency }));

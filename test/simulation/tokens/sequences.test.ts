@@ -35,7 +35,7 @@ vi.mock("../../../src/security/access/secret-files.js", async (original) => ({
 vi.mock("node:fs/promises", async (original) => {
   const fs = await import("node:fs");
   const immediate =
-    (call: (...args: never[]) => void) =>
+    (call: (...args: never[]) => unknown) =>
     (...args: never[]) =>
       new Promise((resolve) => resolve(call(...args)));
   return {
@@ -136,16 +136,19 @@ class Run {
       case "remove":
         return this.#remove(next.name, next.place, next.isOnline);
       case "delete":
-        return this.#edit(next.name, "none");
+        this.#edit(next.name, "none");
+        return;
       case "narrow":
-        return this.#edit(next.name, "read");
+        this.#edit(next.name, "read");
+        return;
       case "refresh":
         return this.#refresh(next.isOnline, next.copies);
       case "backup":
         return void this.#backups.push(this.#mesh.backUp());
       case "restart":
         this.#mesh.stop();
-        return this.#mesh.start();
+        this.#mesh.start();
+        return;
       case "restore": {
         const backup = this.#backups[next.backup % this.#backups.length] as Backup;
         this.#mesh.restore(backup, next.on, next.isDiskLost);

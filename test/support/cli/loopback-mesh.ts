@@ -34,6 +34,7 @@ export class LoopbackMesh {
   private constructor(
     readonly hosts: readonly string[],
     readonly grpcPort: number,
+    readonly gatewayPort: number,
   ) {
     this.ids = hosts.map((_, at) => `n${at + 1}`);
     chmodSync(this.#root, 0o755);
@@ -41,8 +42,9 @@ export class LoopbackMesh {
 
   static async create(options: LoopbackMeshOptions): Promise<LoopbackMesh> {
     const { name, hosts, redisUrl } = options;
-    const [grpcPort = 0, gatewayPort, metricsPort, redisPort, sentinelPort] = await freePorts(5);
-    const mesh = new LoopbackMesh(hosts, grpcPort);
+    const [grpcPort = 0, gatewayPort = 0, metricsPort, redisPort, sentinelPort] =
+      await freePorts(5);
+    const mesh = new LoopbackMesh(hosts, grpcPort, gatewayPort);
     await outputOf(mesh.init("--mesh", name, ...(redisUrl ? ["--redis", redisUrl] : [])));
     const sentinels = hosts.map((host) => `${host}:${sentinelPort}`);
     const settings = {

@@ -9,13 +9,17 @@ import type { RedisTarget } from "../../../node/recovery/redis-evidence.js";
 import type { Config } from "../../../platform/config/schema.js";
 import { channelOf } from "../../../tooling/credentials.js";
 import { advertisedPort, localNodes } from "../../../tooling/local-addresses.js";
+import { machineAddresses } from "../../connect/mesh-addresses.js";
 import { baseCommand, type CommonOptions, serverConfigOf, flagOverride } from "../../context.js";
 import { ExitError, usageError } from "../../../tooling/exit.js";
-import { print, printOutput } from "../../terminal/output.js";
+import { print, printError, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
 
 /** The registration of a node that was killed, or stopped after this machine's Redis, expires within this time. */
 const REGISTRATION_EXPIRY_MS = 5_500;
+const COPY_HINT =
+  "This machine has no data of the backup's mesh. The restore replaces that mesh, with its tokens and running work. " +
+  "For a separate mesh, such as staging, add --copy.";
 const FENCE_OPTION = [
   "--above-fence <n>",
   "make new fences higher than this one",
@@ -38,6 +42,7 @@ export const nodesDirOf = ({ nodes }: Config): string => path.join(nodes.dataDir
 
 interface RecoverOptions extends NodeOptions {
   readonly join?: boolean;
+  readonly copy?: boolean;
   readonly fromRedis?: boolean;
   readonly fromBackup?: string;
   readonly aboveFence?: number;
@@ -75,6 +80,10 @@ export function restoreCommand(): Command {
       "--join",
       "on each other machine: set its data aside, so that it joins the restored mesh",
     )
+    .option(
+      "--copy",
+      "create a separate mesh, with all work paused and without the backup's tokens",
+    )
     .option("--id <node>", "node to create (default: nodes.id, or the backup's node)")
     .option("--data <folder>", "data directory (default: nodes.dataDir)")
     .integer(...FENCE_OPTION)
@@ -83,6 +92,10 @@ export function restoreCommand(): Command {
     .action((file: string | undefined, options: RecoverOptions) => {
       if ((file === undefined) !== (options.join === true))
         throw usageError("pass either a backup file (on one machine) or --join (on the others)");
+      if (file === undefined && options.copy === true)
+        throw usageError(
+          "pass --copy only with the backup file: the other machines need only --join",
+        );
       const { config } = serverConfigOf(options, nodeFlags(options));
       return file === undefined
         ? prepareToJoin(options, config)
@@ -114,12 +127,16 @@ async function fromBackup(
   replaces: boolean,
 ): Promise<void> {
   const { readManifest, unpackBackup } = await import("../../../node/recovery/backup-file.js");
-  const { StagedFolder } = await import("../../../node/recovery/disks.js");
+  const { lineageOf, StagedFolder } = await import("../../../node/recovery/disks.js");
   const { obstacleOf, planFromSurvivor } = await import("../../../node/recovery/recovery.js");
   const { disksToReplace, planRestore, restoreBackup } =
     await import("../../../node/recovery/restore.js");
   const { ownsRedis, setRedisRole, withRedis } = await import("./recovery-redis.js");
+  const { requireOwnDisks, sharingWithOriginal } =
+    await import("../../../node/recovery/copy-checks.js");
   const manifest = await withProgress(`reading ${file}`, () => readManifest(file));
+  const isCopy = options.copy === true;
+  if (isCopy) await requireOwnDisks(nodesDirOf(config), manifest.meshId);
   const id =
     config.nodes.id ?? (replaces ? await localIdFor(manifest.nodeId, config) : manifest.nodeId);
   const folder = path.join(nodesDirOf(config), id);
@@ -130,12 +147,18 @@ async function fromBackup(
     await withProgress(`unpacking ${file}`, () => unpackBackup(file, unpacked.stagingDir));
     const plan = await withProgress("reading the log, and looking for other members", () =>
       withRedis(config, async (redis) => {
-        let backup = await planFromSurvivor(unpacked.stagingDir, redis, channel);
+        let backup = await planFromSurvivor(unpacked.stagingDir, redis, channel, isCopy);
         if (replaces && (backup.redis?.registered.length ?? 0) > 0) {
           await sleep(REGISTRATION_EXPIRY_MS);
-          backup = await planFromSurvivor(unpacked.stagingDir, redis, channel);
+          backup = await planFromSurvivor(unpacked.stagingDir, redis, channel, isCopy);
         }
-        return planRestore(backup, disks, replaces && ownsRedis(config), channel);
+        const isOwn = replaces && ownsRedis(config);
+        const planned = await planRestore(backup, disks, isOwn, channel, isCopy);
+        if (!isCopy) return planned;
+        const addresses = machineAddresses(config);
+        const target = { config, redis, ownsRedis: isOwn, addresses };
+        const sharing = await sharingWithOriginal(planned, manifest.mesh, target);
+        return { ...planned, obstacle: sharing ?? planned.obstacle };
       }),
     );
     const obstacle = replaces ? plan.obstacle : obstacleOf(plan.backup);
@@ -143,9 +166,13 @@ async function fromBackup(
     const shown = { ...plan.backup, nodeId: id, folder, ...move, obstacle: obstacle ?? null };
     printOutput(options, shown, () => [
       backupLine(file, { ...manifest, lastEntryAt: shown.lastEntryAt }),
-      ...planLines(shown, config.mesh, "every change after the backup"),
+      ...(isCopy
+        ? copyLines(config.mesh, folder)
+        : planLines(shown, config.mesh, "every change after the backup")),
       ...moveLines(move),
     ]);
+    const isMember = disks.some(({ identity }) => lineageOf(identity).includes(manifest.meshId));
+    if (replaces && !isCopy && !isMember) printError(COPY_HINT);
     if (!isConfirmed(options, obstacle)) return;
     const recovered = await withProgress("restoring the mesh", () =>
       restoreBackup(plan, {
@@ -160,7 +187,7 @@ async function fromBackup(
       }),
     );
     await setRedisRole(config, "primary");
-    printOutput(options, recovered, () => nextSteps(id, recovered));
+    printOutput(options, recovered, () => nextSteps(id, recovered, isCopy));
   } finally {
     await unpacked.discard();
   }
@@ -300,12 +327,22 @@ function startLine(id: string): string {
   return `Start it: taskmesh server, taskmesh up, or taskmesh node --id ${id}`;
 }
 
-function nextSteps(id: string, recovered: RecoveryResult): string[] {
+function nextSteps(id: string, recovered: RecoveryResult, isCopy = false): string[] {
   return [
     `${id} is now the only member of mesh ${recovered.meshId}.`,
-    fencesLine(recovered),
-    'Disks of the old mesh cannot join it: for each that remains, run "taskmesh restore --join --id NODE --yes" on its machine.',
+    isCopy
+      ? 'Every queue and schedule is paused. Resume one at a time, or all with "taskmesh resume-copy".'
+      : fencesLine(recovered),
+    `Disks of the ${isCopy ? "mesh that the copy replaces" : "old mesh"} cannot join it: for each that remains, run "taskmesh restore --join --id NODE --yes" on its machine.`,
     `${startLine(id)}; nodes with empty data directories will join it.`,
+  ];
+}
+
+function copyLines(mesh: string, folder: string): string[] {
+  return [
+    `a copy in ${folder} becomes the separate mesh ${mesh}; the backup's mesh is not contacted`,
+    "  paused: every queue and schedule",
+    "  dropped: the backup's tokens; those of this machine stay valid",
   ];
 }
 

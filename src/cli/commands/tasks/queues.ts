@@ -256,6 +256,8 @@ function queueTable(queues: readonly QueueJson[]): string[] {
       ? [`${textOf(name)} may have no worker for ${formatExactDuration(workerWaitMs)}`]
       : []),
   ]);
+  if (queues.some(({ pausedByCopy }) => pausedByCopy))
+    rules.push("paused because this mesh was restored as a copy; to resume: taskmesh resume-copy");
   return [...table(COLUMNS, queues.map(queueRow)), ...(rules.length > 0 ? ["", ...rules] : [])];
 }
 
