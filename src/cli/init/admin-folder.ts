@@ -1,5 +1,5 @@
 // Writes the administrator's folder: for a new mesh, or from the machines' folders if it was lost.
-import { copyFileSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { isLoopback } from "../../contract/input/host-port.js";
 import { CONFIG_FILE } from "../../platform/config/load.js";
@@ -28,7 +28,7 @@ export async function writeAdmin(folder: string, mesh: string): Promise<void> {
 }
 
 /**
- * Creates a new CA and admin token. The machines keep their certificates and trust both CAs, so the mesh keeps
+ * The machines keep their certificates and trust both CAs, so the mesh keeps
  * running while the old CA is rotated out.
  * @param survivors the machines that stay in the mesh
  * @param retired the other machines that have a folder
@@ -44,25 +44,38 @@ export async function replaceAdmin(
     if (ownId !== id) throw usageError(`${copy} is the folder of ${ownId}: rename it`);
   }
   for (const machine of survivors) requireCopyWithoutData(machine);
-  const tokens = sharedTokens(survivors).filter(({ name }) => name !== "admin");
-  const certs = path.join(folder, CERTS_FOLDER);
-  mkdirSync(certs, { mode: 0o700 });
-  writeFileSync(path.join(certs, "ca.crt"), trustedAuthorities(survivors));
+  const tokens = sharedTokens(survivors);
+  const files: Record<string, string> = { "ca.crt": trustedAuthorities(survivors) };
   for (const { id, folder: machine } of [...survivors, ...retired]) {
     for (const extension of ["crt", "key"]) {
-      const copy = (from: string, to: string): void =>
-        copyFileSync(
-          path.join(machine, CERTS_FOLDER, `${from}.${extension}`),
-          path.join(certs, `${to}.${extension}`),
-        );
-      copy(`node-${id}`, `node-${id}`);
-      copy("gateway", `gateway-${id}`);
+      const read = (name: string): string =>
+        readFileSync(path.join(machine, CERTS_FOLDER, `${name}.${extension}`), "utf8");
+      files[`node-${id}.${extension}`] = read(`node-${id}`);
+      files[`gateway-${id}.${extension}`] = read("gateway");
     }
   }
+  await writeReplacement(folder, mesh, files, tokens);
+}
+
+/**
+ * Writes an admin folder with a new CA and admin token, for a mesh that runs with these certificates and tokens.
+ * @param certificates the contents of their files, by name
+ */
+export async function writeReplacement(
+  folder: string,
+  mesh: string,
+  certificates: Readonly<Record<string, string>>,
+  tokens: readonly StoredToken[],
+): Promise<void> {
+  const certs = path.join(folder, CERTS_FOLDER);
+  mkdirSync(certs, { mode: 0o700 });
+  for (const [name, text] of Object.entries(certificates))
+    writeFileSync(path.join(certs, name), text, OWNER_ONLY);
   const authority = new CertificateFolder(certs, mesh);
   await authority.addAuthority();
+  const kept = tokens.filter(({ name }) => name !== "admin");
   // The log may hold a token of this name, which an entry in the files would replace.
-  await writeCredentials(folder, authority, tokens, ["application"]);
+  await writeCredentials(folder, authority, kept, ["application"]);
 }
 
 /** The folder is copied to its machine again, where an outdated log would replace the current one. */

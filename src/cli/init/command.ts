@@ -1,23 +1,22 @@
-// `taskmesh init`: validates the machines, writes their folders and prints what to do with them.
+// `taskmesh init`: validates its arguments, and writes the files for machines or for Kubernetes.
 import { existsSync } from "node:fs";
 import { isIP } from "node:net";
 import path from "node:path";
 import type { Command } from "commander";
-import { shellQuote } from "../../contract/presentation.js";
-import { CONNECTION_STRING_VARIABLE } from "../../contract/input/connection-string.js";
-import { isLoopback, isWildcard, joinHostPort } from "../../contract/input/host-port.js";
+import { isLoopback, isWildcard } from "../../contract/input/host-port.js";
 import { shownValue } from "../../contract/input/secret-text.js";
 import type { ListTokensResponse } from "../../gen/mesh/v1/token.js";
 import { CONFIG_FILE, loadConfig } from "../../platform/config/load.js";
 import { incompleteConfigSchema } from "../../platform/config/schema.js";
-import { toHostPort } from "../../platform/redis/endpoint.js";
-import { readTokenFile } from "../../security/access/token-file.js";
 import { ExitError, usageError } from "../../tooling/exit.js";
 import { CliCommand } from "../context.js";
-import { formatPairs, paint, print } from "../terminal/output.js";
-import type { Deployment } from "./deployment.js";
-import type { Image, Release } from "./kubernetes.js";
-import { CHART_FOLDER, CONNECTION_STRING_FILE, TOKENS_FILE } from "./machine-config.js";
+import {
+  printInstructions,
+  printPodRotation,
+  printRelease,
+  printRotation,
+} from "./instructions.js";
+import type { Image } from "./kubernetes.js";
 
 /** The limit of `redis.sentinels`. */
 const MAX_MACHINES = 32;
@@ -92,7 +91,7 @@ async function initMachines(names: readonly string[], options: InitOptions): Pro
 }
 
 async function initPods(namespace: string, options: InitOptions): Promise<void> {
-  const { out: directory, mesh, redis: redisUrl, replicas, refresh = false } = options;
+  const { out: directory, mesh, redis: redisUrl, replicas, newAdmin = false } = options;
   if (!NAMESPACE.test(namespace)) {
     throw usageError(
       `--kubernetes ${shownValue(namespace)}: expected a namespace, of at most 63 characters from a-z, 0-9 and -`,
@@ -103,20 +102,11 @@ async function initPods(namespace: string, options: InitOptions): Promise<void> 
   const { writeRelease } = await import("./kubernetes.js");
   const { unrevokedIds } = await import("./token-merge.js");
   // The pods are often out of reach, so they are called only if updating their Secret is not enough.
-  const needsMesh = refresh && unrevokedIds(path.join(directory, "admin")).length > 0;
+  const needsMesh = unrevokedIds(path.join(directory, "admin")).length > 0;
   const meshTokens = needsMesh ? await runningMeshTokens(directory) : undefined;
-  printRelease(
-    await writeRelease({
-      directory,
-      namespace,
-      image,
-      replicas,
-      mesh,
-      redisUrl,
-      refresh,
-      meshTokens,
-    }),
-  );
+  const request = { directory, namespace, image, replicas, mesh, redisUrl, newAdmin, meshTokens };
+  printRelease(await writeRelease(request));
+  if (newAdmin) printPodRotation(namespace, directory);
 }
 
 function parseImage(text: string): Image {
@@ -135,25 +125,6 @@ async function runningMeshTokens(directory: string): Promise<ListTokensResponse 
   const { syncWithMesh } = await import("./token-merge.js");
   const mesh = new TokenClient(loadConfig({ file, env: {} }));
   return syncWithMesh(path.dirname(file), mesh).finally(() => mesh.close());
-}
-
-function section(title: string, lines: readonly string[]): void {
-  print(paint("bold", title));
-  for (const line of lines) print(`  ${line}`);
-  print();
-}
-
-function printRotation({ machines, application }: Deployment, directory: string): void {
-  const hosts = machines.map(({ host }) => host).join(" ");
-  const refresh = `taskmesh init ${hosts} --out ${shellQuote(directory)} --refresh`;
-  section("Replace the lost CA, in this order, with TASKMESH_CONFIG set as above", [
-    "1. Copy each machine's folder to it. That revokes the lost admin token. Wait 10 s, then start any new machine.",
-    `2. Give every application the new connection string or files in ${application}. Its current token stays valid.`,
-    `3. taskmesh certs renew && ${refresh}`,
-    "   Copy the machines' folders again, and wait 10 s.",
-    `4. taskmesh certs renew --drop-old-ca && ${refresh}`,
-    "   Copy the machines' folders, and update the applications again.",
-  ]);
 }
 
 function parseHosts(names: readonly string[]): string[] {
@@ -180,90 +151,4 @@ function parseHosts(names: readonly string[]): string[] {
   }
   if (hosts.length > MAX_MACHINES) throw usageError(`list at most ${MAX_MACHINES} machines`);
   return hosts;
-}
-
-function printInstructions(deployment: Deployment, isRefreshed: boolean): void {
-  const { admin, application, machines, retired } = deployment;
-  const [first] = machines;
-  if (first === undefined) return;
-  const hasNewList = retired.length > 0 || machines.some(({ isNew }) => isNew);
-  const keptText = (host: string): string => {
-    if (isRefreshed) return `copy it to ${host} again; no restart is needed`;
-    return hasNewList
-      ? `${host} keeps running; copy the updated config there when convenient`
-      : "unchanged";
-  };
-  section(
-    `Mesh ${first.config.mesh}`,
-    formatPairs([
-      ...machines.map(({ folder, host, isNew }): [string, string] => [
-        folder,
-        isNew ? `copy it to ${host}, as /var/lib/taskmesh` : keptText(host),
-      ]),
-      ...retired.map(({ folder, host }): [string, string] => [
-        folder,
-        `unused: keep ${host} stopped`,
-      ]),
-      [application, "the connection string, and the same credentials as files"],
-      [admin, "keep it off the servers: it has the CA key and the admin token"],
-    ]),
-  );
-  const { nodes, gateway, redis } = first.config;
-  const redisPorts = redis.supervised ? [redis.port, redis.sentinels.map(toHostPort)[0]?.port] : [];
-  if (machines.some(({ isNew }) => isNew)) {
-    section("Start each new machine, in any order", [
-      `taskmesh server --config /var/lib/taskmesh/${CONFIG_FILE}`,
-      "# or as a service:",
-      "useradd --system --home-dir /var/lib/taskmesh taskmesh",
-      "cp /var/lib/taskmesh/taskmesh.service /etc/systemd/system/",
-      "systemctl enable --now taskmesh",
-      `# Machines call each other on ${[nodes.grpcPort, ...redisPorts].join(", ")}. Clients call ${nodes.grpcPort} and ${gateway.port}.`,
-    ]);
-  }
-  const url = `https://${joinHostPort(first.host, gateway.port)}`;
-  section("Check the mesh from here", [
-    `export TASKMESH_CONFIG=${shellQuote(path.resolve(admin, CONFIG_FILE))}`,
-    `export TASKMESH_TOKEN_FILE=${shellQuote(path.resolve(admin, "admin.token"))}`,
-    `taskmesh status --wait-ready    # or log in at ${url} with that token`,
-  ]);
-  printConnection(deployment);
-}
-
-function printRelease(release: Release): void {
-  const { name, namespace, valuesFile, secretsFile, admin, application, hasToken } = release;
-  section(
-    `Mesh ${name}`,
-    formatPairs([
-      [valuesFile, "the chart's values"],
-      [secretsFile, "its secret values: keep them out of version control"],
-      [application, "the connection string, and the same credentials as files"],
-      [admin, "keep it out of the cluster: it has the CA key and the admin token"],
-    ]),
-  );
-  section("Install or update it", [
-    `helm upgrade --install ${name} ${shellQuote(CHART_FOLDER)} \\`,
-    `  --namespace ${namespace} --create-namespace --wait --timeout 15m \\`,
-    `  -f ${shellQuote(valuesFile)} -f ${shellQuote(secretsFile)}`,
-  ]);
-  if (!hasToken) return printConnection(release);
-  section("Connect an application: Node.js, Python, BullMQ and Celery all read this Secret", [
-    `envFrom: [{ secretRef: { name: ${name}-connection } }]`,
-  ]);
-}
-
-function printConnection({ admin, application, hasToken }: Deployment | Release): void {
-  const file = shellQuote(path.resolve(application, CONNECTION_STRING_FILE));
-  if (hasToken) {
-    section("Connect an application: Node.js, Python, BullMQ and Celery all read this secret", [
-      `export ${CONNECTION_STRING_VARIABLE}="$(cat ${file})"`,
-    ]);
-    return;
-  }
-  // The name stays taken if the token has expired, or was replaced on a machine.
-  const takenNames = new Set(readTokenFile(path.join(admin, TOKENS_FILE)).map(({ name }) => name));
-  let name = "application";
-  for (let number = 2; takenNames.has(name); number += 1) name = `application-${number}`;
-  section(`${application} has no valid token: it was revoked or has expired. To create one`, [
-    `taskmesh tokens add ${name} --role operate --connection-string --to ${file}`,
-  ]);
 }

@@ -6,12 +6,12 @@ import { z } from "zod";
 import { CONNECTION_STRING_VARIABLE } from "../../contract/input/connection-string.js";
 import { joinHostPort } from "../../contract/input/host-port.js";
 import type { ListTokensResponse } from "../../gen/mesh/v1/token.js";
-import { parseFile } from "../../security/access/token-file.js";
+import { parseFile, readTokenFile } from "../../security/access/token-file.js";
 import { CertificateFolder } from "../../security/tls/certificate-folder.js";
 import { usageError } from "../../tooling/exit.js";
 import { DEFAULT_DAYS, LOCAL_HOSTS } from "../commands/security/certs.js";
 import { NODES_FILE } from "../connect/mesh-addresses.js";
-import { addToken, writeAdmin } from "./admin-folder.js";
+import { addToken, writeAdmin, writeReplacement } from "./admin-folder.js";
 import { createFolder, updateApplicationFolder } from "./deployment.js";
 import {
   CERTS_FOLDER,
@@ -27,6 +27,7 @@ import { mergeTokens } from "./token-merge.js";
 
 /** Leaves room for the suffixes of the chart's resources, whose names can have 63 characters. */
 const RESOURCE_NAME = /^[a-z]([a-z\d-]{0,38}[a-z\d])?$/;
+const POD_CERTIFICATE = /^(ca\.crt|(gateway|node-[\w-]+)\.(crt|key))$/;
 const MONITOR = "prometheus";
 
 const texts = z.record(z.string(), z.string());
@@ -54,7 +55,8 @@ export interface ReleaseRequest {
   readonly replicas: number | undefined;
   readonly mesh: string | undefined;
   readonly redisUrl: string | undefined;
-  readonly refresh: boolean;
+  /** Whether to replace a lost admin folder. */
+  readonly newAdmin?: boolean;
   readonly meshTokens?: ListTokensResponse | undefined;
 }
 
@@ -83,6 +85,8 @@ export async function writeRelease(request: ReleaseRequest): Promise<Release> {
   const values = readJson(files.valuesFile, valuesFile);
   const { fullnameOverride: name } = values;
   const replicas = request.replicas ?? values.replicas;
+  const { files: oldFiles = {} } = readJson(files.secretsFile, secretsFile).secrets ?? {};
+  await createFolder(admin, (target) => replaceAdmin(target, name, oldFiles));
 
   const pods = Array.from({ length: replicas }, (_, ordinal) => `${name}-${ordinal}`);
   const domain = `${name}-headless.${namespace}.svc`;
@@ -91,12 +95,11 @@ export async function writeRelease(request: ReleaseRequest): Promise<Release> {
   const nodes = pods.map((pod) => joinHostPort(`${pod}.${domain}`, grpcPort));
   updateSecretFile(path.join(admin, NODES_FILE), `${nodes.join("\n")}\n`);
   mergeTokens(admin, request.meshTokens, undefined);
-  const { application, hasToken } = await updateApplicationFolder(request);
+  const { application, hasToken } = await updateApplicationFolder({ ...request, refresh: true });
 
-  const { secrets } = readJson(files.secretsFile, secretsFile);
   const connectionFile = path.join(application, CONNECTION_STRING_FILE);
   updateJson(files.secretsFile, {
-    "secrets.files": { ...secrets?.files, ...podFiles(admin) },
+    "secrets.files": { ...oldFiles, ...podFiles(admin) },
     "secrets.connection": hasToken
       ? { [CONNECTION_STRING_VARIABLE]: read(connectionFile).trim() }
       : {},
@@ -107,13 +110,13 @@ export async function writeRelease(request: ReleaseRequest): Promise<Release> {
 }
 
 async function createRelease(
-  { directory, namespace, image, mesh = "taskmesh", redisUrl }: ReleaseRequest,
+  { directory, namespace, image, mesh = "taskmesh", redisUrl, newAdmin = false }: ReleaseRequest,
   admin: string,
   folder: string,
 ): Promise<void> {
-  if (existsSync(path.join(directory, "application"))) {
+  if (newAdmin || existsSync(path.join(directory, "application"))) {
     throw usageError(
-      `${directory} holds a mesh without a kubernetes folder: restore that folder, or choose another --out for a new mesh`,
+      `${directory} has no kubernetes folder: recover it with helm get values, or choose another --out for a new mesh`,
     );
   }
   if (image === undefined)
@@ -145,15 +148,34 @@ async function createRelease(
   });
 }
 
+async function replaceAdmin(
+  folder: string,
+  mesh: string,
+  files: Readonly<Record<string, string>>,
+): Promise<void> {
+  const { [TOKENS_FILE]: tokensText } = files;
+  if (tokensText === undefined)
+    throw usageError(`secrets.json has no secrets.files: recover it with helm get values`);
+  const tokensFile = path.join(folder, TOKENS_FILE);
+  writeFileSync(tokensFile, tokensText, OWNER_ONLY);
+  const tokens = readTokenFile(tokensFile).filter(({ name }) => name !== MONITOR);
+  const certificates = Object.entries(files).filter(([name]) => POD_CERTIFICATE.test(name));
+  await writeReplacement(folder, mesh, Object.fromEntries(certificates), tokens);
+  addToken(folder, MONITOR, "read");
+}
+
 function requireSameRelease(
-  { directory, namespace, mesh, redisUrl }: ReleaseRequest,
+  { directory, namespace, mesh, redisUrl, newAdmin = false }: ReleaseRequest,
   files: Pick<Release, "valuesFile" | "secretsFile">,
 ): void {
   const reject = (problem: string): never => {
     throw usageError(`${directory} ${problem}, or choose another --out for a new mesh`);
   };
   const { fullnameOverride: name, namespaceOverride } = readJson(files.valuesFile, valuesFile);
-  if (!existsSync(path.join(directory, "admin"))) reject("has no admin folder: restore it");
+  const hasAdmin = existsSync(path.join(directory, "admin"));
+  if (!hasAdmin && !newAdmin)
+    reject("has no admin folder: restore it, add --new-admin to create a new CA and admin token");
+  if (hasAdmin && newAdmin) reject("has an admin folder: use --refresh instead of --new-admin");
   if (namespace !== namespaceOverride)
     reject(`holds a mesh in the namespace ${namespaceOverride}: pass that to --kubernetes`);
   if (mesh !== undefined && mesh !== name) reject(`holds mesh ${name}: omit --mesh`);
@@ -195,9 +217,7 @@ async function issueMissingCertificates(
 /** It includes former pods, which may still be running while the mesh shrinks. */
 function podFiles(admin: string): Record<string, string> {
   const certs = path.join(admin, CERTS_FOLDER);
-  const names = readdirSync(certs).filter((file) =>
-    /^(ca\.crt|(gateway|node-.+)\.(crt|key))$/.test(file),
-  );
+  const names = readdirSync(certs).filter((file) => POD_CERTIFICATE.test(file));
   const files = [...names.map((name) => path.join(certs, name)), path.join(admin, TOKENS_FILE)];
   return Object.fromEntries(files.map((file) => [path.basename(file), read(file)]));
 }

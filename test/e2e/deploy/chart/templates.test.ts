@@ -40,7 +40,7 @@ async function render(...settings: string[]) {
 describe.skipIf(spawnSync("helm", ["version"]).status !== 0)("the chart (needs helm)", () => {
   beforeAll(async () => {
     const { valuesFile, secretsFile } = await writeRelease({
-      ...{ directory: path.join(folder, "pods"), namespace: "queue", refresh: false },
+      ...{ directory: path.join(folder, "pods"), namespace: "queue" },
       image: { repository: "registry.example.com/taskmesh", tag: "", digest: "" },
       ...{ replicas: undefined, mesh: undefined, redisUrl: undefined },
     });
