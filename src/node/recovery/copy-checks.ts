@@ -47,9 +47,10 @@ export async function sharingWithOriginal(
     redis && (await readRedisEvidence({ ...redis, mesh: originalName }, 0).catch(() => undefined));
   if (isOriginal([...lineageIn(backup.redis), ...lineageIn(underOriginalName)]))
     return "Redis holds the backup's mesh: a copy needs its own Redis";
-  // The copy's Redis would claim to be the primary of the original's Sentinels.
-  const member = backup.remains.membership.voters.find(({ address }) =>
-    addresses.includes(address),
+  // The copy's Redis would claim to be the primary of the original's Sentinels. A pod's name proves nothing, because
+  // each Kubernetes cluster has its own pod of that name.
+  const member = backup.remains.membership.voters.find(
+    ({ address }) => addresses.includes(address) && !/\.svc:\d+$/.test(address),
   );
   if (member !== undefined && config.redis.supervised && config.mesh === originalName)
     return `this config names ${member.address}, a machine of the backup's mesh: create another with taskmesh init`;

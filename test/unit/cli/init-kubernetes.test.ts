@@ -15,6 +15,8 @@ const NEW = ["--kubernetes", "queue", "--image", "localhost:5000/taskmesh:1"];
 const AGAIN = ["--kubernetes", "queue"];
 let directory: string;
 
+type Secrets = Record<"files" | "redis" | "connection" | "monitoring", Record<string, string>>;
+
 beforeEach(() => {
   directory = mkdtempSync(path.join(tmpdir(), "taskmesh-init-"));
   const output = vi.spyOn(process.stdout, "write").mockReturnValue(true);
@@ -27,10 +29,11 @@ beforeEach(() => {
 const init = (...args: string[]) =>
   initCommand().parseAsync([...args, "--out", directory], { from: "user" });
 const read = (file: string): string => readFileSync(path.join(directory, file), "utf8");
-const values = () => JSON.parse(read("kubernetes/values.json"));
-const secrets = () => JSON.parse(read("kubernetes/secrets.json")).secrets;
+const values = () => JSON.parse(read("kubernetes/values.json")) as object;
+const secrets = () => (JSON.parse(read("kubernetes/secrets.json")) as { secrets: Secrets }).secrets;
 const connection = () => parseConnectionString(secrets().connection.TASKMESH_CONNECTION_STRING);
-const tokenNames = () => JSON.parse(secrets().files["tokens.json"]).tokens.map(({ name }) => name);
+const tokensIn = ({ files }: Secrets) =>
+  (JSON.parse(files["tokens.json"]) as { tokens: { id: string; name: string }[] }).tokens;
 
 test("the chart has the package's version", () => {
   const chart = readFileSync(path.join(CHART_FOLDER, "Chart.yaml"), "utf8");
@@ -98,8 +101,13 @@ test("a lost admin folder is replaced from the secrets", async () => {
     old.redis,
   ]);
   expect(parseCertificates(Buffer.from(files["ca.crt"]), "ca.crt")).toHaveLength(2);
-  expect(tokenNames()).toEqual(["application", "admin", "application-2", "prometheus"]);
-  expect(files["tokens.json"]).not.toContain(JSON.parse(old.files["tokens.json"]).tokens[0].id);
+  expect(tokensIn(secrets()).map(({ name }) => name)).toEqual([
+    "application",
+    "admin",
+    "application-2",
+    "prometheus",
+  ]);
+  expect(files["tokens.json"]).not.toContain(tokensIn(old)[0].id);
   expect(connection().token).not.toBe(oldToken);
 });
 

@@ -20,7 +20,7 @@ interface Probe {
   failureThreshold: number;
 }
 
-interface Pod {
+export interface Pod {
   metadata: { name: string; namespace: string; uid: string; deletionTimestamp?: string };
   spec: {
     subdomain: string;
@@ -104,7 +104,7 @@ export class Kubelet {
   }
 
   async #run(): Promise<void> {
-    while (!this.#stop.signal.aborted) {
+    for (;;) {
       const { items } = await this.get<{ items: Pod[] }>("pods");
       if (this.#stop.signal.aborted) return;
       for (const pod of this.pods.values())

@@ -4,11 +4,17 @@ import { X509Certificate } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
-import { parseAllDocuments } from "yaml";
 import { POLL, serverTests, TIMEOUT_MS } from "../servers/server-tests.js";
 import { PORTS } from "../servers/servers.js";
 import { decoded } from "./kubelet.js";
-import { PODS, Release, SKIP_REASON } from "./release.js";
+import {
+  type MetricsEndpoint,
+  objectsIn,
+  PODS,
+  Release,
+  type SecretKey,
+  SKIP_REASON,
+} from "./release.js";
 
 const { servers, startApplications, expectNothingLost, expectFullService } =
   serverTests(SKIP_REASON);
@@ -34,19 +40,22 @@ describe("the chart's pods", { timeout: TIMEOUT_MS }, () => {
   });
 
   test("can be scraped as their PodMonitor describes", async () => {
-    const manifests = await release.template("--set", "podMonitor.enabled=true");
-    const objects = parseAllDocuments(manifests).map((document) => document.toJS());
-    const { spec } = objects.find(({ kind }) => kind === "PodMonitor");
-    const [{ ports }] = objects.find(({ kind }) => kind === "StatefulSet").spec.template.spec
-      .containers;
-    const fileOf = async ({ name, key }) => {
+    const all = objectsIn(await release.template("--set", "podMonitor.enabled=true"));
+    const endpoints = all("PodMonitor").flatMap(({ spec }) => spec.podMetricsEndpoints);
+    const [{ ports }] = all("StatefulSet")[0].spec.template.spec.containers;
+    const fileOf = async ({ name, key }: SecretKey) => {
       const file = path.join(servers.network.dataDirOf("prometheus"), key);
       writeFileSync(file, decoded(await release.kubelet.get(`secrets/${name}`))[key] ?? "");
       return file;
     };
-    const scrape = async ({ port: portName, scheme, tlsConfig, authorization }) => {
+    const scrape = async ({
+      port: portName,
+      scheme,
+      tlsConfig,
+      authorization,
+    }: MetricsEndpoint) => {
       const { serverName, ca, cert, keySecret } = tlsConfig;
-      const port = ports.find(({ name }) => name === portName).containerPort;
+      const port = ports.find(({ name }) => name === portName)?.containerPort;
       const token = authorization && readFileSync(await fileOf(authorization.credentials), "utf8");
       return servers.network.exec(
         "curl",
@@ -57,10 +66,10 @@ describe("the chart's pods", { timeout: TIMEOUT_MS }, () => {
         `${scheme}://${serverName}:${port}/metrics`,
       );
     };
-    const [gateway, node] = spec.podMetricsEndpoints;
+    const [gateway, node] = [await scrape(endpoints[0]), await scrape(endpoints[1])];
 
-    expect(await scrape(gateway)).toMatch(/^taskmesh_redis_replicas_in_sync\b.* 2$/m);
-    expect(await scrape(node)).toMatch(/^taskmesh_raft_has_leader\b.* 1$/m);
+    expect(gateway).toMatch(/^taskmesh_redis_replicas_in_sync\b.* 2$/m);
+    expect(node).toMatch(/^taskmesh_raft_has_leader\b.* 1$/m);
   });
 
   test("load renewed certificates without a restart", async () => {

@@ -2,16 +2,46 @@
 // and Helm, in a namespace that enforces the restricted security profile.
 import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
+import { parseAllDocuments } from "yaml";
 import { waitFor } from "../../../support/wait-for.js";
 import { type ControlPlane, missingTools, startControlPlane } from "../control-plane.js";
 import type { Servers } from "../servers/servers.js";
-import { decoded, Kubelet, type RunningPod, SEARCH_PATH } from "./kubelet.js";
+import { decoded, Kubelet, type Pod, type RunningPod, SEARCH_PATH } from "./kubelet.js";
 
 const NAMESPACE = "taskmesh";
 const TIMEOUT_MS = 400_000;
 export const PODS = ["taskmesh-0", "taskmesh-1", "taskmesh-2"] as const;
 const missing = [...missingTools, ...(existsSync("/usr/bin/tini") ? [] : ["tini"])];
 export const SKIP_REASON = missing.length > 0 ? `requires ${missing.join(", ")}` : "";
+
+export interface SecretKey {
+  readonly name: string;
+  readonly key: string;
+}
+
+export interface MetricsEndpoint {
+  readonly port: string;
+  readonly scheme: string;
+  readonly authorization?: { credentials: SecretKey };
+  readonly tlsConfig: Record<"ca" | "cert", { secret: SecretKey }> & {
+    serverName: string;
+    keySecret: SecretKey;
+  };
+}
+
+/** The fields of all kinds that the tests read. */
+interface Manifest {
+  readonly kind: string;
+  readonly metadata: { name: string };
+  readonly data: Record<string, string>;
+  readonly spec: { template: Pod; podMetricsEndpoints: MetricsEndpoint[] };
+}
+
+/** Parses the output of `helm template`. */
+export function objectsIn(manifests: string): (kind: string) => Manifest[] {
+  const objects = parseAllDocuments(manifests).map((one) => one.toJS() as Manifest | null);
+  return (kind) => objects.flatMap((one) => (one?.kind === kind ? one : []));
+}
 
 export class Release {
   readonly #servers: Servers;

@@ -4,7 +4,6 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { parseAllDocuments } from "yaml";
 import { writeDeployment } from "../../../../src/cli/init/deployment.js";
 import { writeRelease } from "../../../../src/cli/init/kubernetes.js";
 import { CHART_FOLDER } from "../../../../src/cli/init/machine-config.js";
@@ -13,6 +12,7 @@ import { valueAt } from "../../../../src/platform/config/explain.js";
 import { loadConfig } from "../../../../src/platform/config/load.js";
 import { VERSION } from "../../../../src/platform/config/version.js";
 import { runProgram } from "../../../support/run-program.js";
+import { objectsIn } from "./release.js";
 
 const MANAGED = "rediss://:secret@cache.example:6379";
 const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-chart-"));
@@ -27,14 +27,13 @@ async function template(...settings: string[]): Promise<string> {
 }
 
 async function render(...settings: string[]) {
-  const objects = parseAllDocuments(await template(...settings)).map((one) => one.toJS());
-  const all = (kind: string) => objects.filter((one) => one?.kind === kind);
+  const all = objectsIn(await template(...settings));
   const file = path.join(folder, "rendered.json");
   writeFileSync(file, all("ConfigMap")[0].data["cluster.config.json"]);
   const { config } = loadConfig({ file, env: { TASKMESH_NODES_ADVERTISE_HOST: "pod" } });
   const pod = all("StatefulSet")[0].spec.template;
   const secrets = Object.fromEntries(all("Secret").map((one) => [one.metadata.name, one.data]));
-  return { all, config, pod, secrets, container: pod.spec.containers[0] };
+  return { config, pod, secrets, container: pod.spec.containers[0] };
 }
 
 describe.skipIf(spawnSync("helm", ["version"]).status !== 0)("the chart (needs helm)", () => {
@@ -109,7 +108,7 @@ describe.skipIf(spawnSync("helm", ["version"]).status !== 0)("the chart (needs h
     );
 
     expect(Object.keys(secrets)).toEqual(["taskmesh-connection", "taskmesh-monitoring"]);
-    expect(pod.spec.volumes[1].secret.secretName).toBe("mine");
+    expect(pod.spec.volumes[1].secret?.secretName).toBe("mine");
     expect(container.envFrom).toEqual([{ secretRef: { name: "cache" } }]);
   });
 
