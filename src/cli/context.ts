@@ -13,8 +13,7 @@ import {
 } from "../tooling/gateway-client.js";
 import { print, printError, printJson, printNextCursor, printLines } from "./terminal/output.js";
 import { fetchOf, type ClientConfig } from "../tooling/credentials.js";
-import { searchingGateway } from "./connect/gateway-search.js";
-import { gatewayUrl } from "../tooling/local-addresses.js";
+import { gatewayUrlsOf, searchingGateway } from "./connect/gateway-search.js";
 import { connectionOf, withConnectionString } from "./connect/named-mesh.js";
 import { withLocalRedisPassword } from "../launcher/redis/redis-password.js";
 import { withProgress } from "./terminal/progress.js";
@@ -128,10 +127,13 @@ export function incompleteConfigOf(options: CommonOptions): LoadedConfig {
 
 /** Returns a client for the gateway in `--url`, or else that of the connection string or the configuration. */
 export function gatewayOf(options: ClientOptions): GatewayClient {
-  const { config } = configOf(options);
-  if (options.url === undefined && config.connection !== undefined)
-    return searchingGateway(config, config.connection, options.token);
-  return gatewayClient(options.url ?? gatewayUrl(config), fetchOf(config, options.token));
+  const loaded = configOf(options);
+  const { config } = loaded;
+  const urls = options.url === undefined ? gatewayUrlsOf(loaded) : [options.url];
+  const needsSearch =
+    options.url === undefined && (config.connection !== undefined || urls.length > 1);
+  if (needsSearch) return searchingGateway(config, urls, options.token);
+  return gatewayClient(urls[0] ?? "", fetchOf(config, options.token));
 }
 
 /** Calls a gateway. A terminal shows a progress message if the response is slow, such as during an election. */

@@ -1,8 +1,9 @@
-// Finds the gateway of the mesh that a connection string names. The string lists only nodes, so this tries
+// Finds a gateway that responds, for a connection string or an admin folder. Both list only nodes, so this tries
 // `gateway.port` on each of their hosts.
+import { setTimeout as sleep } from "node:timers/promises";
 import { joinHostPort } from "../../contract/input/host-port.js";
 import type { ClusterJson } from "../../contract/resources/cluster.js";
-import type { StringOptions } from "../../sdk/client/connection-string.js";
+import type { LoadedConfig } from "../../platform/config/load.js";
 import type { Fetch } from "../../security/tls/gateway-fetch.js";
 import { ExitError, exitLineOf, messageOf } from "../../tooling/exit.js";
 import { channelOf, fetchOf, type ClientConfig } from "../../tooling/credentials.js";
@@ -11,28 +12,41 @@ import {
   gatewayClient,
   unreachableError,
 } from "../../tooling/gateway-client.js";
+import { gatewayUrl } from "../../tooling/local-addresses.js";
+import { adminHosts } from "./mesh-addresses.js";
 import { gatewayHostsOf } from "./named-mesh.js";
 
 const PROBE_TIMEOUT_MS = 5_000;
+/** How long an admin folder's own gateway may take to respond before another is preferred. */
+const HEAD_START_MS = 1_000;
 const PORT_REMEDY =
   "if the gateway has another port, set TASKMESH_GATEWAY_PORT; otherwise pass --url with --connection-string";
+
+/** The candidates, in order of preference. */
+export function gatewayUrlsOf(loaded: LoadedConfig & { readonly config: ClientConfig }): string[] {
+  const { config, sourceOf } = loaded;
+  const urlAt = (host: string, hasTls: boolean): string =>
+    `${hasTls ? "https" : "http"}://${joinHostPort(host, config.gateway.port)}`;
+  const { connection } = config;
+  if (connection !== undefined)
+    return gatewayHostsOf(connection).map((host) => urlAt(host, connection.tls !== undefined));
+  // Like --url, a variable selects one machine.
+  const hosts = sourceOf(["gateway", "host"]).kind === "environment" ? [] : adminHosts(loaded);
+  return [...new Set([gatewayUrl(config), ...hosts.map((host) => urlAt(host, true))])];
+}
 
 /** Searches on the first request, and again after a request has failed. No request is sent twice. */
 export function searchingGateway(
   config: ClientConfig,
-  connection: StringOptions,
+  urls: readonly string[],
   token: string | undefined,
 ): GatewayClient {
-  const scheme = connection.tls === undefined ? "http" : "https";
-  const urls = gatewayHostsOf(connection).map(
-    (host) => `${scheme}://${joinHostPort(host, config.gateway.port)}`,
-  );
   const [first = ""] = urls;
   const send = fetchOf(config, token);
   const search = async (): Promise<string> => {
-    const url = await firstResponding(urls, send);
+    const url = await firstResponding(urls, send, config.connection === undefined);
     // With TLS, the handshake has already identified the mesh.
-    if (connection.tls === undefined) await requireSameMesh(url, send, config, token);
+    if (url.startsWith("http:")) await requireSameMesh(url, send, config, token);
     return url;
   };
   let found: Promise<string> | undefined;
@@ -48,19 +62,33 @@ export function searchingGateway(
   });
 }
 
-async function firstResponding(urls: readonly string[], send: Fetch): Promise<string> {
+async function firstResponding(
+  urls: readonly string[],
+  send: Fetch,
+  isAdmin: boolean,
+): Promise<string> {
   const others = new AbortController();
   const signal = AbortSignal.any([others.signal, AbortSignal.timeout(PROBE_TIMEOUT_MS)]);
   const probe = async (url: string): Promise<string> => {
     await (await send(`${url}/health/live`, { signal })).arrayBuffer();
     return url;
   };
+  const [first = "", ...rest] = urls;
+  const preferred = probe(first);
+  const headStart = Promise.race([
+    preferred,
+    sleep(isAdmin ? HEAD_START_MS : 0, "", { ref: false }),
+  ]).catch(() => "");
   try {
-    return await Promise.any(urls.map(probe));
+    return (await headStart) || (await Promise.any([preferred, ...rest.map(probe)]));
   } catch (failure) {
     const [error] = (failure as AggregateError).errors as unknown[];
     throw exitLineOf(error) === undefined
-      ? unreachableError(urls[0] ?? "", error, PORT_REMEDY)
+      ? unreachableError(
+          first,
+          error,
+          isAdmin ? `none responds at ${rest.join(" or ")} either` : PORT_REMEDY,
+        )
       : error;
   } finally {
     others.abort();

@@ -69,6 +69,14 @@ export function isAdminFolder({ config, file }: LoadedConfig): boolean {
   return listsNodes || machineGateways(config).length > 0;
 }
 
+/** Empty unless this is the config of an admin folder. */
+export function adminHosts({ config, file }: LoadedConfig): string[] {
+  const { nodes, redis, tls } = config;
+  if (file === undefined || tls.folder === undefined || nodes.id !== undefined || redis.supervised)
+    return [];
+  return adminAddresses(config, path.dirname(file)).map((address) => toHostPort(address).host);
+}
+
 /** The machines that `init` was last given. Empty unless this is the config of an admin folder. */
 export function listedMachines({
   config,
