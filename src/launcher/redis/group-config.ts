@@ -29,6 +29,11 @@ export interface Placement {
   readonly redis: HostPort;
   readonly sentinel: HostPort;
   readonly maxMemoryBytes: number;
+  /** What the servers accept in addition to the group's passwords. */
+  readonly extraPasswords: {
+    readonly redis?: string | undefined;
+    readonly sentinel?: string | undefined;
+  };
 }
 
 /** What a Sentinel needs to know to take part in a failover immediately after its start. */
@@ -67,6 +72,7 @@ export function placementOf(config: Config): Placement {
   const machineBytes = Math.min(totalmem(), process.constrainedMemory() || Infinity);
   return {
     ...{ group, sentinel, listenHost: nodes.host },
+    extraPasswords: { redis: redis.extraPassword, sentinel: redis.extraSentinelPassword },
     redis: { host, port: redis.port ?? reject("redis.port, the same on every machine") },
     maxMemoryBytes: MB * (redis.maxMemoryMb ?? Math.floor((MEMORY_SHARE * machineBytes) / MB)),
   };
@@ -85,7 +91,7 @@ export function redisDirectives(
     ...listenDirectives(placement, redis.port),
     ...DATA_DIRECTIVES,
     ...(loadsAof ? [] : [["appendonly", "no"]]),
-    ["requirepass", group.password ?? ""],
+    ...passwordDirectives(group.password, placement.extraPasswords.redis),
     ["masterauth", group.password ?? ""],
     ["maxmemory", maxMemoryBytes],
     // A sync that waits for a rewrite would stall Redis for long enough to cause a failover.
@@ -137,7 +143,7 @@ export function sentinelDirectives(
   ];
   return [
     ...listenDirectives(placement, sentinel.port),
-    ["requirepass", group.sentinelPassword ?? ""],
+    ...passwordDirectives(group.sentinelPassword, placement.extraPasswords.sentinel),
     ...settings.map((setting) => ["sentinel", ...setting]),
   ];
 }
@@ -158,6 +164,18 @@ export function savedState(savedFile: string, self: HostPort): GroupState | unde
 export function newestState<State extends GroupState>(states: readonly State[]): State | undefined {
   const hasPeers = ({ peers }: GroupState): number => Math.sign(peers.length);
   return states.toSorted((a, b) => b.epoch - a.epoch || hasPeers(b) - hasPeers(a))[0];
+}
+
+/** The `user` line replaces what `requirepass` accepts, but a Sentinel still sends that password to its peers. */
+function passwordDirectives(password = "", extra?: string): Directive[] {
+  if (extra === undefined) return [["requirepass", password]];
+  const hashes = [password, extra].map(
+    (one) => `#${createHash("sha256").update(one).digest("hex")}`,
+  );
+  return [
+    ["requirepass", password],
+    ["user", "default", "on", ...hashes, "allkeys", "allchannels", "allcommands"],
+  ];
 }
 
 function listenDirectives({ listenHost, group: { tls } }: Placement, port: number): Directive[] {

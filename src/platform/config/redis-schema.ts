@@ -97,11 +97,21 @@ export const redis = z
       .describe("Database number when using `sentinels`. With `url`, put it in the URL."),
     sentinelUsername: nonEmpty.optional().describe("User name for the sentinels."),
     sentinelPassword: nonEmpty.optional().describe("Password for the sentinels."),
+    extraPassword: nonEmpty
+      .optional()
+      .describe(
+        "A second password that the Redis of `taskmesh server` accepts, during a rotation.",
+      ),
+    extraSentinelPassword: nonEmpty
+      .optional()
+      .describe(
+        "A second password that the Sentinel of `taskmesh server` accepts, during a rotation.",
+      ),
     failoverWaitMs: milliseconds(0, 60_000)
       .default(0)
       .describe(
         "During this much of a Redis outage, calls that need Redis wait instead of returning 503. " +
-          "Keep it below the clients' timeouts and gateway.retryForMs.",
+          "Gateways, SDKs and commands extend their default timeouts to match.",
       ),
     commandTimeoutMs: milliseconds(50, 60_000)
       .default(2_000)

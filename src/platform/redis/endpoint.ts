@@ -77,7 +77,15 @@ function machineNamesOf({ redis, mesh }: RedisConfig): readonly string[] {
 /** Every configured password, for removing them from messages. */
 export function redisPasswordsOf({ redis }: RedisConfig): Secrets {
   const inUrl = redis.url === undefined ? undefined : new URL(redis.url).password;
-  return [redis.password, redis.sentinelPassword, inUrl, inUrl && unescape(inUrl)];
+  const { password, sentinelPassword, extraPassword, extraSentinelPassword } = redis;
+  return [
+    password,
+    sentinelPassword,
+    extraPassword,
+    extraSentinelPassword,
+    inUrl,
+    inUrl && unescape(inUrl),
+  ];
 }
 
 /** Formats the endpoint for display, without its password. */
