@@ -1,4 +1,5 @@
 // The HTTP gateway client for CLI commands. It turns every failure into a one-line error.
+import { setTimeout as sleep } from "node:timers/promises";
 import { type EventSourceMessage, EventSourceParserStream } from "eventsource-parser/stream";
 import { isConnectionString } from "../contract/input/connection-string.js";
 import { isLoopback } from "../contract/input/host-port.js";
@@ -10,6 +11,7 @@ import { ExitError, exitLineOf, usageError } from "./exit.js";
 import { tryParse } from "../contract/jobs.js";
 
 const TIMEOUT_MS = 15_000;
+const PROBE_TIMEOUT_MS = 2_000;
 
 /** An unvalidated JSON object. */
 export type JsonObject = Readonly<Record<string, unknown>>;
@@ -53,12 +55,35 @@ export function gatewayClient(url: string, send: Fetch = fetch): GatewayClient {
 type Gateway = Pick<GatewayClient, "url" | "fetch">;
 
 async function call<Body>(gateway: Gateway, path: string, options: CallOptions): Promise<Body> {
-  const response = await send(gateway, path, options);
-  const isAccepted = response.ok || options.accept?.includes(response.status) === true;
-  if (!isAccepted) throw await gatewayProblem(response);
-  const body = parseObject(await response.text());
-  if (body === undefined) throw new ExitError(`${gateway.url}${path} did not return JSON`);
-  return body as Body;
+  const [timeout, finished] = [new AbortController(), new AbortController()];
+  outlastCall(gateway, TIMEOUT_MS + (options.waitMs ?? 0), finished.signal).then(
+    () => timeout.abort(new DOMException("the call timed out", "TimeoutError")),
+    () => undefined,
+  );
+  try {
+    const response = await send(gateway, path, options, timeout.signal);
+    const isAccepted = response.ok || options.accept?.includes(response.status) === true;
+    if (!isAccepted) throw await gatewayProblem(response);
+    const body = parseObject(await response.text());
+    if (body === undefined) throw new ExitError(`${gateway.url}${path} did not return JSON`);
+    return body as Body;
+  } finally {
+    finished.abort();
+  }
+}
+
+/** Resolves after the timeout, which starts again after a Redis outage that the mesh waits out. */
+async function outlastCall(
+  gateway: Gateway,
+  timeoutMs: number,
+  signal: AbortSignal,
+): Promise<void> {
+  await sleep(timeoutMs, undefined, { signal });
+  const waitMs = await gateway
+    .fetch(`${gateway.url}/health/ready`, { signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) })
+    .then(async (response) => objectOf(await response.json())["redisWaitMs"])
+    .catch(() => undefined);
+  if (typeof waitMs === "number") await sleep(waitMs + TIMEOUT_MS, undefined, { signal });
 }
 
 export class NotFoundError extends ExitError {}
@@ -78,6 +103,7 @@ async function send(
   { url: base, fetch: fetchGateway }: Gateway,
   path: string,
   options: CallOptions,
+  signal: AbortSignal,
 ): Promise<Response> {
   const hasBody = options.body !== undefined;
   try {
@@ -85,7 +111,7 @@ async function send(
       method: options.method ?? "GET",
       headers: { ...(hasBody ? { "content-type": "application/json" } : {}), ...options.headers },
       ...(hasBody ? { body: JSON.stringify(options.body) } : {}),
-      signal: AbortSignal.timeout(TIMEOUT_MS + (options.waitMs ?? 0)),
+      signal,
     });
   } catch (error) {
     // A local error, such as an unreadable client certificate.

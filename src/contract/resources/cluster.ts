@@ -191,6 +191,7 @@ export const CLUSTER = table<
   | "balancerPolicy"
   | "contradictions"
   | "slackMs"
+  | "redisWaitMs"
   | "maxDataBytes"
   | "fitness"
 >()({

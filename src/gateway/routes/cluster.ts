@@ -145,12 +145,20 @@ export const clusterSection = {
     getReadiness: {
       summary: "Readiness probe: a leader is known",
       local: true,
-      response: () => z.object({ status: z.literal("ready") }),
+      response: () =>
+        z.object({
+          status: z.literal("ready"),
+          redisWaitMs: z
+            .int()
+            .optional()
+            .describe("During a Redis outage: how much longer calls wait for Redis."),
+        }),
       errors: ["not_ready"],
       preHandler: [],
       handle: async ({ context: { mesh } }) => {
         const cluster = await orUndefined(mesh.cluster("short"));
-        if (cluster !== undefined && cluster.leaderId !== "") return { status: "ready" };
+        if (cluster !== undefined && cluster.leaderId !== "")
+          return { status: "ready", redisWaitMs: cluster.redisWaitMs };
         const detail = cluster === undefined ? "no node is responding" : "the mesh has no leader";
         throw unavailableProblem("not_ready", detail);
       },

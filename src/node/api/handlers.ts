@@ -93,8 +93,13 @@ export interface LeaderTaskOperations {
   /**
    * Returns a result for each item, in order.
    * @param timeoutMs how long the call may wait for the leader's flow control
+   * @param rule with "keep-key-order", an item that needs Redis is not overtaken by others with its concurrency key
    */
-  submit(request: SubmitTasksRequest, timeoutMs: number): Promise<SubmitTaskResult[]>;
+  submit(
+    request: SubmitTasksRequest,
+    timeoutMs: number,
+    rule?: "keep-key-order",
+  ): Promise<SubmitTaskResult[]>;
   /** How much a sender should keep in flight; undefined if this node does not lead. */
   creditBytes(sender: string | undefined): number | undefined;
   /** Aborts the task if it is running. Like `retry`, it resolves once Redis reflects the change. */

@@ -130,16 +130,14 @@ export function serveOperations<Service extends ServiceName>(
     const handler = Reflect.get(handlers, name) as Unary;
     const { runsOn, requiresId, scans }: RpcRow = RPCS[name];
     const limited = scans === true ? withScanLimit(handler, scanSlots) : handler;
-    const local: Unary =
-      failover === undefined
-        ? limited
-        : (request, context) => failover.run(() => limited(request, context), context.signal);
+    const local = failover === undefined ? limited : withFailoverWait(limited, method, failover);
     const onLeader = routeToLeader(name, method, local, forwarder);
     const routed = routeOf(runsOn, local, onLeader, fitness);
     unscoped[name] = requiresId === true ? withRequiredId(routed) : routed;
     const rule = scopeRule(name, method);
     const hasSender = FLOW_CONTROLLED.has(name);
-    return (received, context) => {
+    return (received, callContext) => {
+      const context = withDefaultDeadline(callContext, failover);
       const request = hasSender ? withSender(received, context) : received;
       const scope = callerScopeOf(context.metadata);
       if (rule === undefined || scope === undefined)
@@ -186,6 +184,25 @@ function withSender(request: Request, { peer }: CallContext): Request {
   const rule = `must have at most ${MAX_SENDER_LENGTH} characters`;
   requireThat((sender?.length ?? 0) <= MAX_SENDER_LENGTH, "sender", rule);
   return { ...request, sender };
+}
+
+/** A repeated call gets its whole timeout again. The signal still ends it at a gRPC deadline. */
+function withFailoverWait(handler: Unary, method: Method, failover: FailoverWait): Unary {
+  return (request, context) =>
+    failover.run(
+      (waitedMs) => handler(request, { ...context, deadlineMs: context.deadlineMs + waitedMs }),
+      context.signal,
+      () => method.requestSerialize(request).length,
+    );
+}
+
+/** A call without a deadline must outlast the leader's wait for Redis, also if it is forwarded. */
+function withDefaultDeadline(
+  context: CallContext,
+  failover: FailoverWait | undefined,
+): CallContext {
+  if (failover === undefined || Number.isFinite(context.deadlineMs)) return context;
+  return { ...context, deadlineMs: Date.now() + DEFAULT_CALL_TIMEOUT_MS + failover.budgetMs };
 }
 
 function withScanLimit(handler: Unary, slots: WeightedSemaphore): Unary {

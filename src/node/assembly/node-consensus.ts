@@ -113,7 +113,6 @@ export function createConsensus(
     onFatal: (error) => fitness.fail(error),
   });
   const restore = createRestore(parts, raft, () => writeSettings());
-  const fitness: Fitness = createFitness(parts, { raft, links, addressOf }, restore);
   takeRequestedSnapshots(machine, raft);
   incarnations.update(raft.status().membership);
   raft.onMembership((membership) => incarnations.update(membership));
@@ -138,6 +137,7 @@ export function createConsensus(
   leadership.onChange(() => {
     if (leadership.leader === undefined) logTime.clock.stopLeading();
   });
+  const fitness: Fitness = createFitness(parts, { raft, links, addressOf, leadership }, restore);
   const writeSettings: () => void = mirrorSettings({ machine, leadership, redis });
   const versions = new VersionActivator({
     raft,

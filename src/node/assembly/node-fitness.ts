@@ -2,6 +2,7 @@
 import type { SupervisorAdvice, SupervisorProblem } from "../../contract/fitness.js";
 import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import { StorageFailure } from "../../raft/index.js";
+import { FailoverWait } from "../api/failover-wait.js";
 import type { NodeContext } from "../context/node-context.js";
 import { CHECK_INTERVAL_MS, FitnessMonitor } from "../fitness/fitness-monitor.js";
 import { LossyLinks } from "../fitness/lossy-links.js";
@@ -15,6 +16,8 @@ const LAST_REPORT_MS = 100;
 
 export interface Fitness {
   readonly monitor: FitnessMonitor;
+  /** Undefined if calls fail as soon as Redis is unavailable. */
+  readonly failover: FailoverWait | undefined;
   readonly recordMachine: (problems: readonly SupervisorProblem[]) => SupervisorAdvice;
   readonly start: (unreachableMembers: () => readonly string[]) => StopRepeating;
   /** Exits the process. The peers learn of a disk failure first, because they would only see the node vanish. */
@@ -23,10 +26,20 @@ export interface Fitness {
 
 export function createFitness(
   { id, config, storage, redis, logger, disk, isSupervised }: NodeParts,
-  { raft, links, addressOf }: Pick<NodeContext, "raft" | "links" | "addressOf">,
+  {
+    raft,
+    links,
+    addressOf,
+    leadership,
+  }: Pick<NodeContext, "raft" | "links" | "addressOf" | "leadership">,
   restore: RedisRestore,
 ): Fitness {
-  const own = new OwnReport({ config, raft, storage, redis, restore }, disk, isSupervised);
+  const isRedisBehind = (): boolean =>
+    (leadership.leader?.redisState.kind ?? "in-sync") !== "in-sync";
+  const sources = { config, raft, storage, redis, restore, isRedisBehind };
+  const own = new OwnReport(sources, disk, isSupervised);
+  const { failoverWaitMs } = config.redis;
+  const failover = failoverWaitMs === 0 ? undefined : new FailoverWait(failoverWaitMs);
   const monotonicMs = (): number => performance.now();
   const monitor = new FitnessMonitor({
     ...{ id, raft, addressOf, logger, own },
@@ -36,6 +49,7 @@ export function createFitness(
   });
   return {
     monitor,
+    failover,
     recordMachine: (problems) => {
       own.recordMachine(problems);
       const { liveMachines: machines, lossyHosts, isLoadingSnapshot } = monitor;
@@ -43,7 +57,10 @@ export function createFitness(
     },
     start: (unreachableMembers) => {
       monitor.check();
-      return repeat(() => monitor.check(unreachableMembers()), CHECK_INTERVAL_MS);
+      return repeat(() => {
+        monitor.check(unreachableMembers());
+        failover?.observe(monitor.redisCondition);
+      }, CHECK_INTERVAL_MS);
     },
     fail: (error) => {
       if (error instanceof StorageFailure) {

@@ -9,6 +9,7 @@ import { MembershipReconciler } from "../membership/membership-reconciler.js";
 import { ClusterView } from "../reads/cluster-view.js";
 import { TaskFeed } from "../reads/task-feed.js";
 import type { NodeTaskReads } from "../reads/task-reads.js";
+import type { OutageClock } from "../../rpc/transport/outage-clock.js";
 import type { MeshAccess } from "../../worker/agent/handler-calls.js";
 import { BackupSchedule } from "../recovery/backup-schedule.js";
 import { ExternalWorkers } from "../relay/external-workers.js";
@@ -72,7 +73,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const { raft, leadership, machine, fitness } = consensus;
   const feed = new TaskFeed();
   const { events, reads } = createReads(consensus, feed);
-  const access = handlerAccess(reads, () => server);
+  const access = handlerAccess(reads, () => server, fitness.failover?.clock);
   const agent = createAgent(parts, machine, stalls, reporter.recordLeaseChange, access);
   const membershipReconciler = new MembershipReconciler(consensus);
   const stage: NodeStage = { isUp: false, isDraining: false, isStopping: false };
@@ -98,7 +99,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   redis.onConnected(() => leadership.leader?.redisConnected());
   followLog(parts, consensus, { agent, externalWorkers, feed, drain });
   const statistics = createStatistics(consensus);
-  const cluster = new ClusterView(consensus, (query) => statistics.read(query), fitness.monitor);
+  const cluster = new ClusterView(consensus, (query) => statistics.read(query), fitness);
   const selfWatch = createSelfWatch(parts, consensus, { agent, stalls, reporter });
   const erasure = createErasure(parts, consensus, () => server.clients);
   const queueNames = new QueueNames(consensus);
@@ -156,8 +157,13 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
 }
 
 /** The calls of this node's own handlers. */
-function handlerAccess(reads: NodeTaskReads, server: () => NodeServer): MeshAccess {
+function handlerAccess(
+  reads: NodeTaskReads,
+  server: () => NodeServer,
+  outage: OutageClock | undefined,
+): MeshAccess {
   return {
+    outage,
     get: (request, signal) => reads.get(request, signal),
     recordSteps: (request) => server().recordSteps(request),
     sendEvent: (request) => server().sendEvent(request),

@@ -12,7 +12,6 @@ import {
 } from "../../rpc/transport/caller-identity.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { chaosHandlers } from "../api/chaos-service.js";
-import { FailoverWait } from "../api/failover-wait.js";
 import { workingLeadership } from "../api/forwarding/detour.js";
 import { detachedContext, Forwarder } from "../api/forwarding/forwarding.js";
 import type { HealthService } from "../api/server/health-service.js";
@@ -90,15 +89,8 @@ export async function serveNode(
   const { config, id, port, certificates, access, instruments, spans, logger: log } = parts;
   const { leadership, sessions, caller, localLinks, now } = node;
   const { reads, cluster, selfWatch, erasure } = served;
-  const { failoverWaitMs } = config.redis;
-  const failover = failoverWaitMs === 0 ? undefined : new FailoverWait(failoverWaitMs);
-  const leaderTasks = leaderTaskOperations(node, reads, (ms) =>
-    instruments?.recordSubmitLatency(ms),
-  );
-  const tasks: LeaderTaskOperations =
-    failover === undefined
-      ? leaderTasks
-      : { ...leaderTasks, submit: (...call) => failover.submit(leaderTasks, ...call) };
+  const { failover } = node.fitness;
+  const tasks = leaderTaskOperations(node, reads, (ms) => instruments?.recordSubmitLatency(ms));
   const operations = new LeaderOperations({
     ...node,
     workers: cluster.workers,
@@ -117,10 +109,10 @@ export async function serveNode(
   const clients = new ClientPool({ credentials: node.peerCredentials, caller });
   const fitness = node.fitness.monitor;
   const forwarder = new Forwarder({
-    ...{ clients, now },
+    ...{ clients, now, outage: failover?.clock },
     leadership: workingLeadership(leadership, fitness),
   });
-  const submissions = new SubmissionForwarder(tasks, forwarder);
+  const submissions = new SubmissionForwarder(tasks, forwarder, failover);
   const tokens = replicateTokens(parts, node, forwarder);
   const routing = { forwarder, reads, log };
   // Monitoring calls must report an outage instead of avoiding it.

@@ -4,6 +4,7 @@ import { type Impairment, IMPAIRMENTS } from "../../contract/fitness.js";
 import { parseHostPort } from "../../contract/input/host-port.js";
 import type { FitnessFinding, FitnessReport, MachineAddresses } from "../../gen/mesh/v1/fitness.js";
 import { MAX_LEADERSHIP_PRIORITY, type RaftStatus } from "../../raft/index.js";
+import type { RedisCondition } from "../api/failover-wait.js";
 import type { NodeFitness } from "../api/handlers.js";
 import type { NodeContext } from "../context/node-context.js";
 import { RecentFaults, RecurringFaults } from "./fault-history.js";
@@ -95,6 +96,11 @@ export class FitnessMonitor implements NodeFitness {
   /** Whether the leader is loading a snapshot into Redis. */
   get isLoadingSnapshot(): boolean {
     return this.#leaderReport?.loadsSnapshot ?? false;
+  }
+
+  get redisCondition(): RedisCondition {
+    if (this.#report.redisError !== "") return "unreachable";
+    return this.#leaderReport?.redisIsBehind === true ? "behind" : "ready";
   }
 
   /** The machines for which this one should request a Redis failover. */

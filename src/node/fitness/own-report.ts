@@ -15,6 +15,7 @@ const BEHIND_AFTER_REPORTS = 5;
 
 type ReportSources = Pick<NodeContext, "config" | "raft" | "storage" | "redis"> & {
   readonly restore: { readonly isLoading: boolean };
+  readonly isRedisBehind: () => boolean;
 };
 
 export class OwnReport {
@@ -64,7 +65,7 @@ export class OwnReport {
   }
 
   read(silentPeers: string[]): FitnessReport {
-    const { raft, redis, restore } = this.#node;
+    const { raft, redis, restore, isRedisBehind } = this.#node;
     const { commit, persistedIndex, applied } = raft.status();
     return {
       ...this.#disk.facts(raft.pendingWriteMs, raft.loopDelayMs),
@@ -80,6 +81,7 @@ export class OwnReport {
       lossyPeers: [],
       recurringProblems: [],
       loadsSnapshot: restore.isLoading,
+      redisIsBehind: isRedisBehind(),
       createdAtMs: Math.floor(performance.timeOrigin + performance.now()),
       uptimeMs: Math.floor(performance.now() - this.#startedAtMs),
     };

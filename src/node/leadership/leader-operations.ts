@@ -43,9 +43,9 @@ export function leaderTaskOperations(
   const creditBytes = (sender: string | undefined): number | undefined =>
     leadership.leader?.flowControl.creditBytes(sender);
   return {
-    submit: async (request, timeoutMs) => {
+    submit: async (request, timeoutMs, rule) => {
       const startedAtMs = performance.now();
-      const results = await leadership.requireLeader().submissions.submit(request, timeoutMs);
+      const results = await leadership.requireLeader().submissions.submit(request, timeoutMs, rule);
       onAcknowledged(performance.now() - startedAtMs);
       return results;
     },

@@ -19,8 +19,8 @@ import { WorkerView } from "./worker-view.js";
 import { maxBodyBytes } from "../../platform/config/scheduling-schema.js";
 
 interface FitnessView {
-  findings(): FitnessFinding[];
-  readonly machines: MachineAddresses[];
+  readonly monitor: { findings(): FitnessFinding[]; readonly machines: MachineAddresses[] };
+  readonly failover: { readonly announcedMs: number } | undefined;
 }
 
 export class ClusterView implements ClusterReads {
@@ -48,6 +48,7 @@ export class ClusterView implements ClusterReads {
   /** The current view of the mesh. Task counts are omitted while Redis is unavailable. */
   async cluster({ withoutCounts }: GetClusterRequest): Promise<GetClusterResponse> {
     const { config, meshId, raft, machine, redis } = this.#node;
+    const { monitor, failover } = this.#fitness;
     const status = raft.status();
     const counts = withoutCounts ? undefined : await unlessUnavailable(this.#counts());
     const members = this.#members(status);
@@ -68,7 +69,8 @@ export class ClusterView implements ClusterReads {
       slackMs: Math.round(raft.slackMs) || undefined,
       balancerPolicy: config.balancer.policy,
       maxDataBytes: maxBodyBytes(config.limits),
-      fitness: { findings: this.#fitness.findings(), machines: this.#fitness.machines },
+      fitness: { findings: monitor.findings(), machines: monitor.machines },
+      redisWaitMs: failover?.announcedMs || undefined,
     };
   }
 

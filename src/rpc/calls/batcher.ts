@@ -5,6 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
 import type { CallerSignal } from "../../platform/tracing/send-spans.js";
 import { BODY_TOO_LARGE, isTransient } from "../transport/call-outcome.js";
+import { OutageClock } from "../transport/outage-clock.js";
 import { CREDIT_WAIT_MS } from "./fixed-limits.js";
 import { MeshRejection, unavailable } from "./mesh-rejection.js";
 import { isReserveExhausted } from "./writer-scope.js";
@@ -20,8 +21,8 @@ const MIN_CALL_BYTES = 32 * KIB;
 const CALL_GROWTH = 1.02;
 export const MAX_CALLS_IN_FLIGHT = 4;
 /** Writes that may wait for credit. Further ones are rejected as "overloaded". */
-const MAX_WAITING_ITEMS = 50_000;
-const MAX_WAITING_DATA_BYTES = 128 * KIB * KIB;
+export const MAX_WAITING_ITEMS = 50_000;
+export const MAX_WAITING_DATA_BYTES = 128 * KIB * KIB;
 
 export interface Failed {
   readonly $case: "failed";
@@ -45,6 +46,8 @@ export interface BatcherOptions<Item, Outcome> {
   readonly keyOf?: (item: Item) => string | undefined;
   /** How long items may wait before the first of them is sent. Default: no limit. */
   readonly maxWaitMs?: number;
+  /** Restarts that wait after a Redis outage. */
+  readonly outage?: OutageClock;
   readonly maxCallsInFlight?: number;
 }
 
@@ -166,7 +169,7 @@ export class Batcher<Item, Outcome> {
 
   /** A call takes at most half of the credit, so that the next one can be sent before its response. */
   #buildCall(): Call<Item, Outcome> {
-    const { keyOf, maxWaitMs = Infinity } = this.#options;
+    const { keyOf, maxWaitMs = Infinity, outage = OutageClock.FIXED } = this.#options;
     const maxBytes = Math.min(this.#maxCallBytes, this.#creditBytes / 2);
     const call: Call<Item, Outcome> = { items: [], parts: [], keys: [], bytes: 0 };
     const expiredBeforeMs = performance.now() - maxWaitMs;
@@ -177,7 +180,7 @@ export class Batcher<Item, Outcome> {
         this.#failFirstGroup(group, group.caller.reason);
         continue;
       }
-      if (group.dequeued === 0 && group.addedAtMs < expiredBeforeMs) {
+      if (group.dequeued === 0 && Math.max(group.addedAtMs, outage.endMs) < expiredBeforeMs) {
         const message = `not accepted: waited ${maxWaitMs} ms for the overloaded mesh`;
         this.#failFirstGroup(group, (expiryError ??= unavailable("overloaded", message)));
         continue;

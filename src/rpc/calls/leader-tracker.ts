@@ -2,6 +2,7 @@
 import type { GetClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
 import { isUnreachable } from "../transport/call-outcome.js";
 import type { ClientPool } from "../transport/client-pool.js";
+import { OutageClock } from "../transport/outage-clock.js";
 import { tryPeer, stubOf } from "../transport/unary-client.js";
 import {
   CALL_ATTEMPT_TIMEOUT_MS,
@@ -38,7 +39,12 @@ export class LeaderTracker {
   /** The leader and the members at the last periodic lookup. */
   #lastView = "";
 
-  constructor(pool: ClientPool, peers: Peers) {
+  /** @param outage receives the nodes' announcements */
+  constructor(
+    pool: ClientPool,
+    peers: Peers,
+    readonly outage = new OutageClock(),
+  ) {
     this.#pool = pool;
     this.#peers = peers;
   }
@@ -100,13 +106,14 @@ export class LeaderTracker {
   /** Updates the peers from a node's response, and the leader unless a later term is known. */
   learn(
     cluster: Pick<GetClusterResponse, "leaderAddress" | "term"> &
-      Partial<Pick<GetClusterResponse, "meshId" | "version" | "slackMs">> &
+      Partial<Pick<GetClusterResponse, "meshId" | "version" | "slackMs" | "redisWaitMs">> &
       Parameters<Peers["learn"]>[0],
   ): void {
     this.#peers.learn(cluster);
     this.#meshId = cluster.meshId ?? this.#meshId;
     this.#version = cluster.version ?? this.#version;
     if ("slackMs" in cluster) this.#slackMs = cluster.slackMs ?? 0;
+    if ("redisWaitMs" in cluster) this.outage.announce(cluster.redisWaitMs ?? 0);
     if (cluster.leaderAddress === "" || cluster.term < this.#term) return;
     this.#term = cluster.term;
     this.#address = cluster.leaderAddress;

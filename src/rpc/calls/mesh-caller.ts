@@ -12,6 +12,7 @@ import {
 } from "../transport/call-outcome.js";
 import { type CallStream, RESPONSE_GRACE_MS, SILENT_STREAM } from "../transport/call-stream.js";
 import { SLOWEST_BYTES_PER_MS } from "../transport/fixed-limits.js";
+import { OutageClock } from "../transport/outage-clock.js";
 import { type PeerStub, stubOf, tryPeer, type UnaryStub } from "../transport/unary-client.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { LeaderTracker } from "./leader-tracker.js";
@@ -28,9 +29,10 @@ import {
   type ResponseOf,
   type RpcRow,
   RPCS,
+  SERVICES,
   type UnaryName,
 } from "../../contract/operations.js";
-import { problemFrom } from "../transport/status.js";
+import { problemFrom, problemOf } from "../transport/status.js";
 import { MINIMUM_VERSION, notUpgraded } from "../../contract/input/mesh-versions.js";
 
 /** Per-call limits that override the defaults. */
@@ -62,6 +64,8 @@ export interface MeshOperation<Request, Response> extends CallLimits {
   readonly repeat: RepeatEffect;
   /** Timeout of the first attempt. It doubles with each retry. Default: `CALL_ATTEMPT_TIMEOUT_MS`. */
   readonly tryMs?: number;
+  /** Default: `MeshCaller.outage`. */
+  readonly outage?: OutageClock;
 }
 
 /** Limits for one call, and overrides of the operation's entry in the contract table. */
@@ -108,6 +112,15 @@ export class MeshCaller {
     this.#retryForMs = retryForMs;
   }
 
+  get outage(): OutageClock {
+    return this.#leaders.outage;
+  }
+
+  /** Monitoring calls must report an outage instead of waiting for its end. */
+  outageFor(name: UnaryName): OutageClock {
+    return name in SERVICES.cluster ? OutageClock.FIXED : this.outage;
+  }
+
   /**
    * Calls an operation as the contract table specifies. A write's expiry is given in this process's clock and
    * converted to log time here.
@@ -120,7 +133,8 @@ export class MeshCaller {
   ): Promise<ResponseOf<Name>> {
     const { runsOn, changes, tryMs = CALL_ATTEMPT_TIMEOUT_MS }: RpcRow = RPCS[name];
     const target = runsOn === "any" ? "any" : "leader";
-    const options = { stub: this.cheapestStub(name), target, tryMs, ...overrides } as const;
+    const outage = this.outageFor(name);
+    const options = { stub: this.cheapestStub(name), target, tryMs, outage, ...overrides } as const;
     const repeat = "idempotentWrite" in RPCS[name] ? "same" : "none";
     // One reports the version. The other must reach a mesh that is starting, and not mistake it for an old one.
     if (name === "getCluster" || name === "followTokens")
@@ -211,12 +225,13 @@ export class MeshCaller {
   }
 
   async #send<Request, Response>(operation: MeshOperation<Request, Response>): Promise<Response> {
-    const { repeat, signal, retryForMs = this.#retryForMs } = operation;
+    const { repeat, signal, retryForMs = this.#retryForMs, outage = this.outage } = operation;
     const progress = { sentBefore: false, wasInterrupted: false };
     const outcome = await retryCall({
       repeat,
       // Slack lengthens each attempt, and one attempt at an unresponsive node must not use up the retry time.
       retryForMs: () => (retryForMs === 0 ? 0 : retryForMs + this.#leaders.slackMs),
+      outage: retryForMs === 0 ? OutageClock.FIXED : outage,
       signal,
       attempt: (attempts) => {
         const attempt = () => this.#attempt(operation, attempts, progress);
@@ -234,7 +249,9 @@ export class MeshCaller {
       case "refused":
         throw new MeshRejection(outcome.problem, outcome.error);
       case "unknown": {
-        const message = "the response was lost: the call may or may not have taken effect";
+        const lacksRedis = problemOf(outcome.error)?.code === "redis_unavailable";
+        const cause = lacksRedis ? "Redis is unavailable" : "the response was lost";
+        const message = `${cause}: the call may or may not have taken effect`;
         throw unavailable("outcome_unknown", message, outcome.error);
       }
       case "gave-up": {
@@ -322,6 +339,7 @@ export class MeshCaller {
     }
     const streamed: PeerStub<Request, Response> = (peer) => {
       stream(peer).slackMs = slackMs;
+      stream(peer).outage = this.outage;
       // A unary call has a stream to itself.
       return wasInterrupted ? stub(peer) : stream(peer).call;
     };

@@ -2,6 +2,7 @@
 // There is one shared instance, or one for each caller whose calls are forwarded.
 import { randomUUID } from "node:crypto";
 import { stubOf } from "../transport/unary-client.js";
+import type { OutageClock } from "../transport/outage-clock.js";
 import { createTaskIdGenerator } from "../transport/task-ids.js";
 import type {
   GetClusterResponse,
@@ -83,10 +84,18 @@ export class MeshCalls {
     this.#bulk = this.#openLane(Infinity);
   }
 
+  /** Reports whether the mesh is waiting for Redis. */
+  get outage(): OutageClock {
+    return this.#caller.outage;
+  }
+
   #openLane(maxWaitMs: number): Lane {
     const { recent, spans } = this.#deps;
     const send = batchSender(this.#caller);
-    const batcher = new SubmissionBatcher(spans?.wrapSend(send) ?? send, { maxWaitMs });
+    const batcher = new SubmissionBatcher(spans?.wrapSend(send) ?? send, {
+      maxWaitMs,
+      outage: this.outage,
+    });
     const submit: Submit = (item, signal) => batcher.submit(item, signal);
     const traced = spans?.wrapSubmit(submit);
     const submitAll = recent.wrapSubmitAll(
@@ -114,7 +123,8 @@ export class MeshCalls {
     const invoke = (): Promise<ResponseOf<Name>> => this.#caller.invoke(name, request, limits);
     const { right, scans }: RpcRow = RPCS[name];
     if (right !== "read") return invoke();
-    return this.#withSlot(scans === true ? this.#scanSlots : this.#readSlots, limits, invoke);
+    const slots = scans === true ? this.#scanSlots : this.#readSlots;
+    return this.#withSlot(slots, limits, invoke, this.#caller.outageFor(name));
   }
 
   /** Reads the log of the node that the request names. */
@@ -131,8 +141,9 @@ export class MeshCalls {
     slots: WeightedSemaphore,
     { retryForMs = this.#deps.retryForMs, signal }: CallLimits = {},
     read: () => Promise<T>,
+    outage = this.outage,
   ): Promise<T> {
-    if (!(await slots.acquire(1, Math.max(CREDIT_WAIT_MS, retryForMs)))) {
+    if (!(await outage.acquire(slots, Math.max(CREDIT_WAIT_MS, retryForMs)))) {
       throw unavailable("overloaded", "too many reads are waiting for the mesh");
     }
     try {
@@ -176,7 +187,7 @@ export class MeshCalls {
   }
 
   async #admitBulk(): Promise<void> {
-    if (await this.#bulkAdmission.acquire(1, CREDIT_WAIT_MS)) return;
+    if (await this.outage.acquire(this.#bulkAdmission, CREDIT_WAIT_MS)) return;
     const message = `not accepted: waited ${CREDIT_WAIT_MS} ms for the overloaded mesh`;
     throw unavailable("overloaded", message);
   }

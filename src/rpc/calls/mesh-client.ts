@@ -1,6 +1,7 @@
 // A process's gRPC client for the mesh. Combines the connections, known nodes, leader tracking and calls.
 import type { Caller } from "../transport/caller-identity.js";
 import { ClientPool, type ClientPoolOptions } from "../transport/client-pool.js";
+import type { OutageClock } from "../transport/outage-clock.js";
 import type { LocalLinks } from "../links/local-links.js";
 import { type ClusterListener, ClusterWatcher } from "./cluster-watcher.js";
 import { NODE_PING_MS } from "./fixed-limits.js";
@@ -16,6 +17,8 @@ export interface MeshClientOptions {
   readonly caller?: Caller | undefined;
   /** How long a call looks for a node that can serve it. */
   readonly retryForMs: number;
+  /** Postpones that limit while the mesh waits for Redis. Default: a new clock. */
+  readonly outage?: OutageClock;
   /** Injected link faults, if fault injection is enabled. */
   readonly links?: LocalLinks | undefined;
   /** Set if submissions are traced. */
@@ -31,14 +34,14 @@ export class MeshClient extends MeshCalls {
   readonly #deps: MeshCallsDeps & { readonly pool: ClientPool };
   readonly #clusterWatch: ClusterWatcher;
 
-  constructor({ directory, caller, links, channel, retryForMs, spans }: MeshClientOptions) {
+  constructor({ directory, caller, links, channel, retryForMs, outage, spans }: MeshClientOptions) {
     const peers = new Peers(directory);
     const credentials =
       typeof channel === "function"
         ? channel
         : (links?.credentials("calls", (address) => peers.nameOf(address), channel) ?? channel);
     const pool = new ClientPool({ credentials, caller, pingEveryMs: NODE_PING_MS });
-    const leaders = new LeaderTracker(pool, peers);
+    const leaders = new LeaderTracker(pool, peers, outage);
     const recent = new RecentSubmissions(() => caller?.meshId() ?? leaders.meshId);
     const deps = { pool, peers, leaders, recent, retryForMs, spans };
     super(deps);

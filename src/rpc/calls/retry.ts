@@ -7,6 +7,7 @@ import {
   isTransient,
   type RepeatEffect,
 } from "../transport/call-outcome.js";
+import { OutageClock } from "../transport/outage-clock.js";
 import { BACKOFF_MAX_MS, BACKOFF_MIN_MS } from "./fixed-limits.js";
 
 /** Summary of a call's earlier attempts. */
@@ -21,11 +22,13 @@ export interface RetriedCall<Response> {
   readonly repeat: RepeatEffect;
   /** How long attempts may begin, from now. */
   readonly retryForMs: () => number;
+  /** Restarts `retryForMs` after a Redis outage. Default: it does not restart. */
+  readonly outage?: OutageClock;
   /**
    * Limits how often a call is resent after a lost response, and restarts `retryForMs` each time.
    * Default: any number of times, until `retryForMs` has passed.
    */
-  readonly maxResends?: number | undefined;
+  readonly maxResends?: (() => number) | undefined;
   /** Whether the attempt has already waited for a leader, so that another would be pointless. */
   readonly isFinal?: (failure: CallFailure) => boolean;
   readonly signal?: AbortSignal | undefined;
@@ -46,14 +49,15 @@ const RETRY = new Error("the call must be retried");
 export async function retryCall<Response>(
   call: RetriedCall<Response>,
 ): Promise<RetryOutcome<Response>> {
-  const { repeat, retryForMs, maxResends, isFinal, signal } = call;
+  const { repeat, retryForMs, maxResends, isFinal, signal, outage = OutageClock.FIXED } = call;
   let deadlineMs = performance.now() + retryForMs();
+  const leftMs = (): number =>
+    Math.max(deadlineMs - performance.now(), outage.leftMs(-Infinity, retryForMs()));
   let count = 0;
   let lostResponses = 0;
 
   const attempt = async (): Promise<RetryOutcome<Response> | undefined> => {
-    const remainingMs = deadlineMs - performance.now();
-    const outcome = await call.attempt({ count, lostResponses, remainingMs });
+    const outcome = await call.attempt({ count, lostResponses, remainingMs: leftMs() });
     if (outcome.kind === "answered") return outcome;
     count += 1;
     if (outcome.kind === "lost") {
@@ -66,9 +70,7 @@ export async function retryCall<Response>(
       return mayHaveChanged && isTransient(outcome.problem) ? unknownOutcome : outcome;
     }
     const mayContinue =
-      performance.now() < deadlineMs &&
-      lostResponses <= (maxResends ?? Infinity) &&
-      isFinal?.(outcome) !== true;
+      leftMs() > 0 && lostResponses <= (maxResends?.() ?? Infinity) && isFinal?.(outcome) !== true;
     if (mayContinue) return undefined;
     return mayHaveChanged ? unknownOutcome : { kind: "gave-up", last: outcome };
   };

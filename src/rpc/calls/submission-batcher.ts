@@ -8,6 +8,7 @@ import type {
 } from "../../gen/mesh/v1/task_service.js";
 import type { CallerSignal, Submit } from "../../platform/tracing/send-spans.js";
 import { OPERATION_LIFETIME_MS } from "../transport/operation-id.js";
+import { OutageClock } from "../transport/outage-clock.js";
 import { stubOf } from "../transport/unary-client.js";
 import { Batcher, type BatcherOptions } from "./batcher.js";
 import { SUBMIT_ATTEMPT_TIMEOUT_MS } from "./fixed-limits.js";
@@ -36,7 +37,7 @@ const { problem: WITHDRAWN_PROBLEM } = unavailable(
   "not accepted: the caller gave up before it was sent",
 );
 
-type Limits = Pick<BatcherOptions<never, never>, "maxWaitMs" | "maxCallsInFlight">;
+type Limits = Pick<BatcherOptions<never, never>, "maxWaitMs" | "outage" | "maxCallsInFlight">;
 
 export class SubmissionBatcher extends Batcher<SubmitTaskRequest, SubmitOutcome> {
   constructor(send: SendBatch, limits: Limits = {}) {
@@ -77,8 +78,13 @@ function encodedBytesOf(item: SubmitTaskRequest): number {
  * The returned function rejects with `MeshRejection` if the whole call fails. An item whose caller aborts before
  * it is delivered is left out, because that caller reports it as not accepted.
  */
-export function batchSender(caller: Pick<MeshCaller, "call" | "inLogTime">): SendBatch {
+export function batchSender(caller: Pick<MeshCaller, "call" | "inLogTime" | "outage">): SendBatch {
   const stub = stubOf("submitTasks");
+  const options = {
+    brief: true,
+    withoutData: true,
+    waitsForRedis: caller.outage !== OutageClock.FIXED,
+  };
   return async (allItems, sender) => {
     const localExpiryMs = Date.now() + OPERATION_LIFETIME_MS;
     // An earlier attempt of the parent's handler may have submitted the same task.
@@ -95,7 +101,7 @@ export function batchSender(caller: Pick<MeshCaller, "call" | "inLogTime">): Sen
             items = items.filter((item) => !deliveryTrackers.get(item)?.aborted);
           if (items.length === 0) throw new Error("every caller has aborted");
           const resend = sentBefore || mayAlreadyExist;
-          return { items, resend, expiresAtMs, brief: true, withoutData: true, sender };
+          return { items, resend, expiresAtMs, sender, ...options };
         },
         onDelivery: (stage) => {
           deliveries += stage === "sent" ? 1 : -1;

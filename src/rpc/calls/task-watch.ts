@@ -75,7 +75,7 @@ export async function* watchTasks(
 ): AsyncIterable<WatchStep> {
   let next = start;
   let hasStarted = false;
-  const deadlineMs = performance.now() + retryForMs;
+  const startedAtMs = performance.now();
   const open = (peer: PeerClients) =>
     peer.tasks.watchTasks({
       ...filter,
@@ -108,7 +108,7 @@ export async function* watchTasks(
       if (isClientError && !isAborted(signal)) throw new MeshRejection(problem, error);
       peers.avoid(address);
       leaders.invalidate(address);
-      if (!hasStarted && performance.now() >= deadlineMs) {
+      if (!hasStarted && leaders.outage.leftMs(startedAtMs, retryForMs) <= 0) {
         throw unavailable("no_node", "no node of the mesh could be reached in time", error);
       }
       await sleep(WATCH_RETRY_MS, undefined, { signal }).catch(() => undefined);

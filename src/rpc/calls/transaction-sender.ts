@@ -12,6 +12,7 @@ import type {
   TransactRequest,
   TransactResponse,
 } from "../../gen/mesh/v1/transaction.js";
+import { OutageClock } from "../transport/outage-clock.js";
 import { UnavailableError } from "./client-errors.js";
 
 const MAX_CALLS_IN_FLIGHT = 8;
@@ -70,6 +71,7 @@ export function totalWeightOf({ changes, attempt }: Transaction): number {
 
 export class TransactionSender {
   readonly #call: Call;
+  readonly #outage: OutageClock;
   readonly #session = randomUUID();
   #waiting: Waiting[] = [];
   /** The sequences of the calls in flight, in ascending order. */
@@ -79,7 +81,8 @@ export class TransactionSender {
   #lastSuccessMs = 0;
   #isFlushScheduled = false;
 
-  constructor(call: Call) {
+  constructor(call: Call, outage = OutageClock.FIXED) {
+    this.#outage = outage;
     this.#call = call;
   }
 
@@ -170,8 +173,12 @@ export class TransactionSender {
   /** Returns whether a transaction of the failed call still waits. The call is then resent with all of them. */
   #rejectExpired(items: readonly Waiting[], error: UnavailableError): boolean {
     const nowMs = performance.now();
-    const hasExpired = ({ sinceMs, timeoutMs }: Waiting): boolean =>
-      nowMs >= Math.max(sinceMs, this.#lastSuccessMs) + Math.min(timeoutMs, MAX_RETRY_MS);
+    const hasExpired = ({ sinceMs, timeoutMs }: Waiting): boolean => {
+      const startMs = Math.max(sinceMs, this.#lastSuccessMs);
+      return (
+        nowMs >= Math.min(Math.max(startMs, this.#outage.endMs) + timeoutMs, startMs + MAX_RETRY_MS)
+      );
+    };
     for (const { reject } of this.#waiting.filter(hasExpired)) reject(error);
     this.#waiting = this.#waiting.filter((item) => !hasExpired(item));
     const expired = items.filter(hasExpired);

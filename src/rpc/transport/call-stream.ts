@@ -14,6 +14,7 @@ import {
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
 import { setCallActive } from "./call-activity.js";
 import { SLOWEST_BYTES_PER_MS } from "./fixed-limits.js";
+import { OutageClock } from "./outage-clock.js";
 import { statusOf } from "./status.js";
 
 const MAX_STREAM_BYTES = 1_000_000;
@@ -81,6 +82,8 @@ export class CallStream<Request, Response> {
   #lastId = 0;
   /** Added to the wait for a heartbeat while the nodes are short of CPU time. */
   slackMs = 0;
+  /** Postpones the deadlines of calls. The heartbeats still detect an unresponsive node. */
+  outage = OutageClock.FIXED;
 
   constructor(
     client: Client,
@@ -99,11 +102,11 @@ export class CallStream<Request, Response> {
     const timeoutMs = Math.max(1, Math.round(remainingMs - this.#limits.graceMs));
     const message = this.#method.requestSerialize({ id, request, timeoutMs });
     const stream = this.#streamFor(message.length);
-    const timer = setTimeout(() => {
+    const stopTimer = this.outage.startTimer(remainingMs, () => {
       stream.abandon(id, status.DEADLINE_EXCEEDED, "Deadline exceeded");
-    }, remainingMs);
+    });
     stream.send(id, message, (error, response) => {
-      clearTimeout(timer);
+      stopTimer();
       callback(error, response as Response);
     });
     return { cancel: () => stream.abandon(id, status.CANCELLED, "Cancelled on client") };

@@ -1,5 +1,6 @@
 // BullMQ's three calls that add jobs: their place in the order of calls, and the form of their results.
 import type { IQueueBackend } from "bullmq";
+import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
 import { connectionClosed } from "./errors.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { addJobs, type NewJob, type OnJobAdded, outsideParentsOf } from "./producer.js";
@@ -61,7 +62,11 @@ export class Additions {
       jobs.length === 1 &&
       first?.job.parent === undefined &&
       first?.job.opts.deduplication === undefined;
-    const call = { mode: "send", jobId: (isAlone && first?.jobId) || undefined } as const;
+    const bytes = jobs.reduce(
+      (sum, { job }) => sum + ITEM_CREDIT_BYTES + ((job.data as string | undefined)?.length ?? 0),
+      0,
+    );
+    const call = { mode: "send", jobId: (isAlone && first?.jobId) || undefined, bytes } as const;
     let added: Promise<(string | Error)[]>;
     // Jobs that wait for memory must not hold up later calls, which may be those that free it.
     const add = (queue: MeshQueue): Promise<void> =>

@@ -10,6 +10,8 @@ export type Work<T> = (queue: MeshQueue) => Promise<T>;
 interface QueueCall extends Call {
   /** The active job that would fail with this call. Default: `jobId`. */
   readonly activeJobId?: string;
+  /** The size of the jobs that it adds. */
+  readonly bytes?: number;
 }
 
 /** A log line may overtake these kinds of call. Otherwise, a job that alternates them could not batch its lines. */
@@ -58,7 +60,12 @@ export class QueueCalls {
       for (const { starting } of queue.listeners.keys())
         if (starting !== undefined) waits = Promise.all([waits, starting]);
     }
-    return this.#order.run(call, async () => work(queue), waits);
+    const start = (): Promise<T> => this.#order.run(call, async () => work(queue), waits);
+    // A worker's concurrency limits its calls.
+    if (isWorker) return start();
+    // A call that is not admitted never waits for it.
+    waits?.catch(() => undefined);
+    return queue.session.admit(call.bytes ?? 0, start);
   }
 
   /** A job's own worker waits out an outage. */

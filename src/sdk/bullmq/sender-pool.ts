@@ -3,6 +3,7 @@
 import type { Transaction, TransactionResult } from "../../gen/mesh/v1/transaction.js";
 import { totalWeightOf, type TransactionSender } from "../../rpc/calls/transaction-sender.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
+import { OutageClock } from "../../rpc/transport/outage-clock.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
 
 /** How much one queue may have in the shared sender, in bytes. */
@@ -24,11 +25,13 @@ interface Sequence {
 
 export class SenderPool {
   readonly #createSender: () => Sender;
+  readonly #outage: OutageClock;
   readonly #shared: Sender;
   readonly #spares: Sender[] = [];
   readonly #sequences = new Map<string, Sequence>();
 
-  constructor(createSender: () => Sender) {
+  constructor(createSender: () => Sender, outage = OutageClock.FIXED) {
+    this.#outage = outage;
     this.#createSender = createSender;
     this.#shared = createSender();
   }
@@ -57,7 +60,7 @@ export class SenderPool {
     try {
       return await (isShared || sequence.sharedCount === 0
         ? sequence.sender.send(transaction, timeoutMs)
-        : sendLater(sequence, transaction, timeoutMs));
+        : sendLater(sequence, transaction, timeoutMs, this.#outage));
     } finally {
       sequence.count -= 1;
       sequence.weight -= weight;
@@ -79,6 +82,7 @@ function sendLater(
   { sender, held }: Sequence,
   transaction: Transaction,
   timeoutMs: number,
+  outage: OutageClock,
 ): Promise<TransactionResult> {
   const sinceMs = performance.now();
   return new Promise((resolve, reject) => {
@@ -87,7 +91,11 @@ function sendLater(
       stopTimer();
       resolve(sender.send(transaction, timeoutMs, sinceMs));
     };
-    const stopTimer = startTimer(timeoutMs, () => {
+    const expire = (): void => {
+      if (outage.leftMs(-Infinity, timeoutMs) > 0) {
+        stopTimer = startTimer(timeoutMs, expire);
+        return;
+      }
       held.delete(send);
       reject(
         new UnavailableError(
@@ -95,7 +103,8 @@ function sendLater(
           `not sent: the queue's earlier calls had no response for ${timeoutMs} ms`,
         ),
       );
-    });
+    };
+    let stopTimer = startTimer(timeoutMs, expire);
     held.add(send);
   });
 }

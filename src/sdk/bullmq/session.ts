@@ -6,7 +6,9 @@ import type { QueryQueueRequest, QueryResult } from "../../gen/mesh/v1/query.js"
 import type { Transaction, TransactionResult } from "../../gen/mesh/v1/transaction.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
-import { toClientError, TaskmeshError } from "../../rpc/calls/client-errors.js";
+import { MAX_WAITING_DATA_BYTES, MAX_WAITING_ITEMS } from "../../rpc/calls/batcher.js";
+import { toClientError, TaskmeshError, UnavailableError } from "../../rpc/calls/client-errors.js";
+import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
 import { validateOptions, type Rule } from "../../rpc/calls/option-rules.js";
 import { MAX_RETRY_MS, TransactionSender } from "../../rpc/calls/transaction-sender.js";
 import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
@@ -33,7 +35,7 @@ export type BackendOptions = ConnectionOptions & {
   readonly priority?: ((priority: number) => number) | undefined;
   /**
    * How long a call is retried while the mesh is unavailable, in milliseconds. The calls of an active job are
-   * retried for ten minutes. Default: 10,000.
+   * retried for ten minutes. Default: 10,000, plus any time for which the mesh waits for Redis.
    */
   readonly timeoutMs?: number | undefined;
 };
@@ -72,6 +74,8 @@ export class Session {
   readonly #connection: Connection;
   readonly #callSlots = new WeightedSemaphore(MAX_CALLS);
   readonly #senders: SenderPool;
+  #openCalls = 0;
+  #openBytes = 0;
   #refCount = 0;
   #isClosed = false;
   #ready: Promise<void> | undefined;
@@ -83,13 +87,15 @@ export class Session {
     this.#target = resolveConnection(options);
     this.#priority = options.priority;
     this.#connection = lazyConnection(this.#target, options.timeoutMs);
+    const { outage } = this.#connection.mesh;
     this.#senders = new SenderPool(
       () =>
         new TransactionSender((request, requestBytes) => {
           const limits = { retryForMs: 0, requestBytes };
           const call = () => this.#connection.mesh.call("transact", request, limits);
           return this.#observingClock(this.#run(call));
-        }),
+        }, outage),
+      outage,
     );
   }
 
@@ -141,18 +147,42 @@ export class Session {
     return (this.#prepared ??= prepareConnection(this.#target));
   }
 
+  /** Limits the calls that accumulate while the mesh waits for Redis. At other times, a burst may have any size. */
+  admit<T>(bytes: number, call: () => Promise<T>): Promise<T> {
+    const isFull =
+      this.#openCalls >= MAX_WAITING_ITEMS || this.#openBytes >= MAX_WAITING_DATA_BYTES;
+    if (isFull && this.#connection.mesh.outage.isWaiting) {
+      const message = "not accepted: too many calls are waiting for Redis";
+      return Promise.reject(
+        new UnavailableError("overloaded", message, { retryAfterMs: DEFAULT_RETRY_AFTER_MS }),
+      );
+    }
+    const result = call();
+    const release = (): void => {
+      this.#openCalls -= 1;
+      this.#openBytes -= bytes;
+    };
+    this.#openCalls += 1;
+    this.#openBytes += bytes;
+    result.then(release, release);
+    return result;
+  }
+
   async call<Name extends CallName>(
     name: Name,
     request: RequestOf<Name>,
   ): Promise<ResponseOf<Name>> {
     let isAdmitted = this.#callSlots.tryAcquire(1);
     while (!isAdmitted) isAdmitted = await this.#callSlots.acquire(1, MAX_TIMEOUT_MS);
+    const { mesh } = this.#connection;
+    const startedAtMs = performance.now();
     try {
-      return await pRetry(() => this.#run(() => this.#connection.mesh.call(name, request)), {
+      return await pRetry(() => this.#run(() => mesh.call(name, request)), {
         ...RETRY,
-        maxRetryTime: this.timeoutMs,
         // A mesh that has just started raises its version within moments.
-        shouldRetry: ({ error }) => hasCode(error, "redis_unavailable", "not_upgraded"),
+        shouldRetry: ({ error }) =>
+          hasCode(error, "redis_unavailable", "not_upgraded") &&
+          mesh.outage.leftMs(startedAtMs, this.timeoutMs) > 0,
       });
     } finally {
       this.#callSlots.release(1);

@@ -6,10 +6,9 @@ import type { NodeDirectory } from "../../rpc/calls/peers.js";
 import type { TaskTypes } from "../../contract/task-types/index.js";
 import { Client, type ClientMiddleware, type Connection } from "./client.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
-import { DEFAULT_TIMEOUT_MS } from "./fixed-limits.js";
 import { DiscoveredNodes } from "./discovered-nodes.js";
 import { directoryOf, type MeshAddress } from "./mesh-location.js";
-import { type CallOptions, OpenCalls, retryTimeOf, type OpenCall } from "./open-calls.js";
+import { type CallOptions, OpenCalls, type OpenCall } from "./open-calls.js";
 import { FUNCTIONS, validateOptions, ANY } from "../../rpc/calls/option-rules.js";
 import {
   CONNECTION_RULES,
@@ -24,7 +23,7 @@ export type ConnectOptions<Types extends TaskTypes = TaskTypes> = ConnectionOpti
   readonly tasks?: Types | undefined;
   /** Functions that wrap each submission, outermost first. */
   readonly middleware?: readonly ClientMiddleware[] | undefined;
-  /** Timeout for calls that do not set their own, in milliseconds. Default 10,000. */
+  /** Timeout for calls that do not set their own, in milliseconds. Default: 10,000, plus any time for which the mesh waits for Redis. */
   readonly timeoutMs?: number | undefined;
 };
 
@@ -45,12 +44,12 @@ export async function connect<const Types extends TaskTypes = TaskTypes>(
   call: CallOptions = {},
 ): Promise<Client<Types>> {
   validateOptions(RULES, options);
-  const { tasks, middleware, timeoutMs = DEFAULT_TIMEOUT_MS } = options;
+  const { tasks, middleware, timeoutMs } = options;
   const connection = resolveConnection(options);
   const calls = new OpenCalls(timeoutMs);
   const { credentials, directory } = await prepareConnection(connection);
   const { channel } = credentials;
-  const mesh = new MeshClient({ directory, retryForMs: retryTimeOf(timeoutMs), channel });
+  const mesh = new MeshClient({ directory, channel, ...calls.meshLimits });
   const stop = (): void => {
     mesh.stop();
     credentials.close();
@@ -84,10 +83,7 @@ export function createClient<const Types extends TaskTypes = TaskTypes>(
 }
 
 /** @internal */
-export function lazyConnection(
-  options: MeshAddress & Credentials,
-  timeoutMs = DEFAULT_TIMEOUT_MS,
-): Connection {
+export function lazyConnection(options: MeshAddress & Credentials, timeoutMs?: number): Connection {
   const calls = new OpenCalls(timeoutMs, () => prepared && mismatchIn(prepared.directory));
   let prepared: PreparedConnection | undefined;
   let isStopped = false;
@@ -108,7 +104,7 @@ export function lazyConnection(
   directory.onMembers = (addresses) => prepared?.directory.onMembers?.(addresses);
   const mesh: MeshClient = new MeshClient({
     directory,
-    retryForMs: retryTimeOf(timeoutMs),
+    ...calls.meshLimits,
     channel: () => prepared?.credentials.channel,
   });
   const stop = (): void => {

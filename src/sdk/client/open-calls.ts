@@ -3,10 +3,16 @@
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
 import { toClientError, TaskmeshError, UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
-import { LAST_ATTEMPT_MS, MAX_OPEN_CALLS, MAX_TIMEOUT_MS } from "./fixed-limits.js";
+import {
+  DEFAULT_TIMEOUT_MS,
+  LAST_ATTEMPT_MS,
+  MAX_OPEN_CALLS,
+  MAX_TIMEOUT_MS,
+} from "./fixed-limits.js";
 import { validateOptions, type Rules } from "../../rpc/calls/option-rules.js";
 import { writerTracker } from "../../rpc/calls/writer-tracker.js";
 import { writeIn } from "../../rpc/calls/writer-scope.js";
+import { OutageClock } from "../../rpc/transport/outage-clock.js";
 import { type TlsMismatch, withMismatch } from "../../rpc/transport/tls-mismatch.js";
 import type { Writer } from "../../gen/mesh/v1/writer.js";
 import type { DeliveryStage, CallerSignal } from "../../platform/tracing/send-spans.js";
@@ -28,6 +34,8 @@ export const CALL_RULES: Rules<CallOptions> = {
 };
 
 export class OpenCalls {
+  /** Postpones the default timeout, unless the application has set it. */
+  readonly #outage: OutageClock;
   readonly #defaultTimeoutMs: number;
   readonly #findMismatch: (() => TlsMismatch | undefined) | undefined;
   /** Calls that always have a timeout. */
@@ -42,9 +50,10 @@ export class OpenCalls {
    * @param findMismatch returns why TLS keeps the client from a node, which then explains a timeout
    * @throws RefusedError "invalid_field"
    */
-  constructor(defaultTimeoutMs: number, findMismatch?: () => TlsMismatch | undefined) {
-    validateOptions(CALL_RULES, { timeoutMs: defaultTimeoutMs });
-    this.#defaultTimeoutMs = defaultTimeoutMs;
+  constructor(timeoutMs: number | undefined, findMismatch?: () => TlsMismatch | undefined) {
+    validateOptions(CALL_RULES, { timeoutMs });
+    this.#defaultTimeoutMs = timeoutMs ?? DEFAULT_TIMEOUT_MS;
+    this.#outage = OutageClock.for(timeoutMs);
     this.#findMismatch = findMismatch;
   }
 
@@ -68,6 +77,11 @@ export class OpenCalls {
     timeoutDetail: string,
   ): Promise<T> {
     return this.#runIn(this.#waitingCalls, options, call, timeoutDetail);
+  }
+
+  /** The defaults of the mesh client that makes the calls. */
+  get meshLimits(): { readonly retryForMs: number; readonly outage: OutageClock } {
+    return { retryForMs: retryTimeOf(this.#defaultTimeoutMs), outage: this.#outage };
   }
 
   /** Aborted when the client closes, with the error that its calls then fail with. */
@@ -107,10 +121,17 @@ export class OpenCalls {
       );
     }
     const retryForMs = retryTimeOf(timeoutMs ?? this.#defaultTimeoutMs);
+    const outage = options.timeoutMs === undefined ? this.#outage : OutageClock.FIXED;
     let cleanUp = (): void => undefined;
     try {
       return await new Promise<T>((resolve, reject) => {
-        const openCall = new OpenCall(retryForMs, reject, () => timer?.refresh());
+        let stopTimer: (() => void) | undefined;
+        const restartTimer = (): void => {
+          stopTimer?.();
+          if (timeoutMs !== undefined && group.has(openCall))
+            stopTimer = outage.startTimer(timeoutMs, expire);
+        };
+        const openCall = new OpenCall(retryForMs, reject, restartTimer);
         group.add(openCall);
         if (signal !== undefined) this.#signals.join(signal, openCall);
         const expire = (): void => {
@@ -121,9 +142,9 @@ export class OpenCalls {
             new UnavailableError("timed_out", withMismatch(message, cause), { cause }),
           );
         };
-        const timer = timeoutMs === undefined ? undefined : setTimeout(expire, timeoutMs);
+        restartTimer();
         cleanUp = () => {
-          clearTimeout(timer);
+          stopTimer?.();
           if (signal !== undefined) this.#signals.leave(signal, openCall);
           group.delete(openCall);
           if (this.#timedCalls.size === 0) this.#onIdle?.();
@@ -139,7 +160,7 @@ export class OpenCalls {
 }
 
 /** How long new attempts may start, in milliseconds. Leaves the last attempt time to complete. */
-export function retryTimeOf(timeoutMs: number): number {
+function retryTimeOf(timeoutMs: number): number {
   return timeoutMs - Math.min(LAST_ATTEMPT_MS, timeoutMs / 2);
 }
 

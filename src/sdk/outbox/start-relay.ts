@@ -3,6 +3,7 @@ import type { ChannelCredentials } from "@grpc/grpc-js";
 import { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { FLAG, validateOptions, isUint32, type Rules, ANY } from "../../rpc/calls/option-rules.js";
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
+import { OutageClock } from "../../rpc/transport/outage-clock.js";
 import {
   CONNECTION_RULES,
   type ConnectionOptions,
@@ -65,7 +66,9 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
 
 /** @internal */
 export function relayClient(directory: NodeDirectory, channel?: ChannelCredentials): MeshClient {
-  const mesh = new MeshClient({ directory, retryForMs: MESH_RETRY_MS, channel });
+  // A batch keeps a transaction open, so it must not wait for Redis. Its rows are sent again.
+  const outage = OutageClock.FIXED;
+  const mesh = new MeshClient({ directory, retryForMs: MESH_RETRY_MS, outage, channel });
   mesh.start();
   return mesh;
 }

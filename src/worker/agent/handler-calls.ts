@@ -22,6 +22,7 @@ import { Batcher, type Failed } from "../../rpc/calls/batcher.js";
 import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import { ERROR, statusName } from "../../contract/resources/task.js";
 import { isTransient } from "../../rpc/transport/call-outcome.js";
+import { OutageClock } from "../../rpc/transport/outage-clock.js";
 import { INTERNAL_CODE, problemFrom } from "../../rpc/transport/status.js";
 import { RefusedError, invalidField } from "../../rpc/calls/client-errors.js";
 import { submissionOf } from "../../rpc/calls/submission.js";
@@ -42,7 +43,7 @@ import type { StoredStep } from "../attempts/steps/step-log.js";
 import type { SuspendedRun, WakeListener } from "../attempts/executor/handler-place.js";
 import { MAX_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
-/** How long new retries may start. */
+/** How long new retries may start. It restarts after a Redis outage that the mesh waits out. */
 const RETRY_FOR_MS = 30_000;
 /** Maximum total JSON size of the results that a handler receives in one call. */
 const MAX_RESULTS_BYTES = 4 * MAX_VALUE_BYTES;
@@ -67,6 +68,8 @@ const NO_CHILDREN = { total: 0, completed: 0, dead: 0, cancelled: 0 };
 
 /** The mesh calls that handlers need. A rejected call throws QueueError or MeshRejection. */
 export interface MeshAccess {
+  /** Default: no outage is announced. */
+  readonly outage?: OutageClock | undefined;
   submit(request: SubmitTaskRequest, signal: AbortSignal): Promise<SubmitTaskResponse>;
   /** Reads a task's current state. */
   get(request: GetTaskRequest, signal: AbortSignal): Promise<Task>;
@@ -137,7 +140,7 @@ export class HandlerCalls {
   async wake(run: SuspendedRun, signal: AbortSignal): Promise<void> {
     const event = { id: run.taskId, name: wakeEventOf(run.fence), value: "", ...run.event };
     // A permanent rejection means that the task has finished or has been removed.
-    await withRetries(signal, Infinity, () => this.#mesh.sendEvent(event)).catch(() => undefined);
+    await withRetries(signal, NO_LIMIT, () => this.#mesh.sendEvent(event)).catch(() => undefined);
   }
 
   async #dispatch(
@@ -163,7 +166,7 @@ export class HandlerCalls {
       case "results":
         return {
           kind: "results",
-          results: await this.#readResults(task, retryMsOf(meshRequest), signal),
+          results: await this.#readResults(task, this.#retryLimitOf(meshRequest), signal),
         };
       case "outcomes":
         return this.#readOutcomes(task, meshRequest.ids, signal);
@@ -184,7 +187,7 @@ export class HandlerCalls {
       case "record": {
         const step = { ...meshRequest.step, taskId: task.taskId, fence: task.fence };
         // Failing would repeat the step's work, so retry for as long as the attempt lasts.
-        await withRetries(signal, Infinity, async () => {
+        await withRetries(signal, NO_LIMIT, async () => {
           const [failure] = await this.#steps.add([step]);
           if (failure !== undefined) throw failure.error;
         });
@@ -202,7 +205,7 @@ export class HandlerCalls {
     if (meshRequest.exists === true)
       return { kind: "submitted", id: childId(parent.taskId, meshRequest.type, meshRequest.child) };
     const request = childSubmissionOf(parent, meshRequest);
-    const submitted = await unlessRemoved(signal, retryMsOf(meshRequest), () =>
+    const submitted = await unlessRemoved(signal, this.#retryLimitOf(meshRequest), () =>
       this.#mesh.submit(request, signal),
     );
     this.#childIndexes.set(parent, Math.max(this.#minIndex(parent), submitted?.index ?? 0));
@@ -216,7 +219,7 @@ export class HandlerCalls {
     signal: AbortSignal,
   ): Promise<ExistingChild | null> {
     const request = { id, waitMs: 0, linearizable: false, minIndex: this.#minIndex(parent) };
-    const child = await unlessRemoved(signal, Infinity, () =>
+    const child = await unlessRemoved(signal, NO_LIMIT, () =>
       this.#mesh.get(request, signal),
     ).catch((error: unknown) => {
       // A token that may submit a child need not be allowed to read it.
@@ -247,6 +250,13 @@ export class HandlerCalls {
     return siblings;
   }
 
+  #retryLimitOf({ waitsOutOutage }: { readonly waitsOutOutage?: boolean }): RetryLimit {
+    const { outage = OutageClock.FIXED } = this.#mesh;
+    return waitsOutOutage === true
+      ? NO_LIMIT
+      : (sinceMs) => outage.leftMs(sinceMs, RETRY_FOR_MS) > 0;
+  }
+
   #minIndex(task: RequestingTask): number {
     return this.#childIndexes.get(task) ?? task.fence;
   }
@@ -260,7 +270,7 @@ export class HandlerCalls {
     let suspendedFence: number | undefined;
     do {
       const request = { id: taskId, fence, cursor, supportsUndo: true };
-      const page = await withRetries(signal, Infinity, () => this.#mesh.listSteps(request, signal));
+      const page = await withRetries(signal, NO_LIMIT, () => this.#mesh.listSteps(request, signal));
       requireReadable(`the steps of ${taskId}`, page);
       for (const step of page.steps) steps.push({ ...step, position: steps.length });
       ({ nextCursor: cursor, suspendedFence } = page);
@@ -270,12 +280,12 @@ export class HandlerCalls {
 
   async #readResults(
     task: RequestingTask,
-    retryForMs: number,
+    limit: RetryLimit,
     signal: AbortSignal,
   ): Promise<StoredResult[]> {
     const results: StoredResult[] = [];
     let remainingBytes = MAX_RESULTS_BYTES;
-    for await (const { id, status, resultJson } of this.#dependencies(task, retryForMs, signal)) {
+    for await (const { id, status, resultJson } of this.#dependencies(task, limit, signal)) {
       const sizeBytes = Buffer.byteLength(resultJson);
       const isLeftOut = sizeBytes > remainingBytes;
       if (!isLeftOut) remainingBytes -= sizeBytes;
@@ -286,15 +296,13 @@ export class HandlerCalls {
 
   async *#dependencies(
     task: RequestingTask,
-    retryForMs: number,
+    limit: RetryLimit,
     signal: AbortSignal,
   ): AsyncGenerator<Omit<StoredResult, "isLeftOut">> {
     if (task.after.length <= MAX_SINGLE_READS) {
       for (const id of task.after) {
         const request = { id, waitMs: 0, linearizable: false, minIndex: task.fence };
-        const found = await unlessRemoved(signal, retryForMs, () =>
-          this.#mesh.get(request, signal),
-        );
+        const found = await unlessRemoved(signal, limit, () => this.#mesh.get(request, signal));
         requireReadable(`the result of ${id}`, found ?? {});
         yield {
           id,
@@ -336,7 +344,7 @@ export class HandlerCalls {
     }
     const read = async (id: string): Promise<void> => {
       const request = { id, waitMs: 0, linearizable: false, minIndex: this.#minIndex(task) };
-      const child = await unlessRemoved(signal, Infinity, () => this.#mesh.get(request, signal));
+      const child = await unlessRemoved(signal, NO_LIMIT, () => this.#mesh.get(request, signal));
       if (child !== undefined) results.push(resultOf(child));
     };
     await Promise.all(Array.from(unread, read));
@@ -358,7 +366,7 @@ export class HandlerCalls {
       maxIndex,
       minIndex: this.#minIndex(task),
     };
-    return withRetries(signal, Infinity, () => this.#mesh.listResults(request, signal));
+    return withRetries(signal, NO_LIMIT, () => this.#mesh.listResults(request, signal));
   }
 }
 
@@ -374,9 +382,10 @@ function resultOf(task: RelatedResult): RelatedPage["results"][number] {
   };
 }
 
-function retryMsOf({ waitsOutOutage }: { readonly waitsOutOutage?: boolean }): number {
-  return waitsOutOutage === true ? Infinity : RETRY_FOR_MS;
-}
+/** Returns whether a call that began at this time may be retried. */
+type RetryLimit = (startedAtMs: number) => boolean;
+
+const NO_LIMIT: RetryLimit = () => true;
 
 /** A placeholder must never reach a handler as if it were the value. */
 function requireReadable(
@@ -389,10 +398,10 @@ function requireReadable(
     throw new RefusedError("forbidden", `reading ${subject} requires the operate role`);
 }
 
-/** Retries temporary failures for `retryForMs`. An internal error may be permanent, so it always has a limit. */
+/** Retries temporary failures within `limit`. An internal error may be permanent, so it always has a limit. */
 async function withRetries<T>(
   signal: AbortSignal,
-  retryForMs: number,
+  limit: RetryLimit,
   call: () => Promise<T>,
 ): Promise<T> {
   const startedAtMs = performance.now();
@@ -401,10 +410,13 @@ async function withRetries<T>(
       return await call();
     } catch (error) {
       const problem = toProblem(error);
-      const limitMs = problem.code === INTERNAL_CODE ? RETRY_FOR_MS : retryForMs;
+      const hasTime =
+        problem.code === INTERNAL_CODE
+          ? performance.now() - startedAtMs < RETRY_FOR_MS
+          : limit(startedAtMs);
       const isTemporary =
         isTransient(problem) && problem.code !== "not_upgraded" && problem.field !== WRITER_FIELD;
-      if (!isTemporary || performance.now() - startedAtMs >= limitMs) throw error;
+      if (!isTemporary || !hasTime) throw error;
       await sleep(Math.max(RETRY_MS, problem.retryAfterMs), undefined, { signal });
     }
   }
@@ -413,11 +425,11 @@ async function withRetries<T>(
 /** Retries `call`, and returns undefined if its task was removed. */
 async function unlessRemoved<T>(
   signal: AbortSignal,
-  retryForMs: number,
+  limit: RetryLimit,
   call: () => Promise<T>,
 ): Promise<T | undefined> {
   try {
-    return await withRetries(signal, retryForMs, call);
+    return await withRetries(signal, limit, call);
   } catch (error) {
     const { code } = toProblem(error);
     if (code === "gone" || code === "not_found") return undefined;

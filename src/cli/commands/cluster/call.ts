@@ -8,6 +8,8 @@ import { withConnectionString } from "../../connect/named-mesh.js";
 import { withProgress } from "../../terminal/progress.js";
 
 const TIMEOUT_MS = 10_000;
+const PROBE_TIMEOUT_MS = 1_000;
+const GET_CLUSTER = "mesh.v1.ClusterService/GetCluster";
 
 interface CallOptions extends CommonOptions {
   readonly node?: string;
@@ -25,7 +27,10 @@ export function callCommand(): Command {
     .option("--node <address>", "host:port of the node (default: the first configured node)")
     .option("--token <token>", TOKEN_HELP)
     .option("--json", "list the methods as JSON; responses are always JSON")
-    .duration("--timeout <time>", "timeout for a unary call (default: 10s)")
+    .duration(
+      "--timeout <time>",
+      "timeout for a unary call (default: 10s, plus the mesh's wait for Redis)",
+    )
     .action((method: string | undefined, request: string | undefined, options: CallOptions) =>
       method === undefined ? list(options) : call(method, request ?? "{}", options),
     );
@@ -52,8 +57,13 @@ async function call(name: string, text: string, options: CallOptions): Promise<v
       print(JSON.stringify(response));
     }
   } else {
-    const response = await withProgress(`waiting for a response from ${address}`, () =>
-      callOnce(node, method, request, options.timeout ?? TIMEOUT_MS),
+    const redisWaitMs = (): Promise<number> =>
+      callOnce(node, methodNamed(GET_CLUSTER), { withoutCounts: true }, PROBE_TIMEOUT_MS).then(
+        (cluster) => Number(Reflect.get(cluster, "redisWaitMs") ?? 0),
+        () => 0,
+      );
+    const response = await withProgress(`waiting for a response from ${address}`, async () =>
+      callOnce(node, method, request, options.timeout ?? TIMEOUT_MS + (await redisWaitMs())),
     );
     printJson(response);
   }

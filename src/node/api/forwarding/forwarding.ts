@@ -39,6 +39,8 @@ export interface ForwarderOptions {
   readonly leaderWaitMs?: number;
   /** Log time as this node knows it, in milliseconds since the epoch. Default: the local clock. */
   readonly now?: () => number;
+  /** While it waits for Redis, a call is resent however often Redis interrupts it. */
+  readonly outage?: { readonly isWaiting: boolean } | undefined;
 }
 
 export class Forwarder {
@@ -46,10 +48,12 @@ export class Forwarder {
   readonly #caller: LeaderCaller;
   readonly #leaderWaitMs: number;
   readonly #now: () => number;
+  readonly #maxResends: () => number;
   #inFlight = 0;
 
   constructor(options: ForwarderOptions) {
     this.#now = options.now ?? Date.now;
+    this.#maxResends = () => (options.outage?.isWaiting === true ? Infinity : MAX_RESENDS);
     this.#leadership = options.leadership;
     this.#leaderWaitMs = options.leaderWaitMs ?? DEFAULT_LEADER_WAIT_MS;
     this.#caller = new LeaderCaller({ ...options, connectTimeoutMs: this.#leaderWaitMs });
@@ -109,7 +113,7 @@ export class Forwarder {
       repeat,
       retryForMs: () =>
         Math.min(this.#leaderWaitMs, (deadlineMs - performance.now()) * LEADER_WAIT_SHARE),
-      maxResends: MAX_RESENDS,
+      maxResends: this.#maxResends,
       isFinal: (failure) => context.signal.aborted || foundNoLeader(failure),
       attempt: async ({ remainingMs, lostResponses }) => {
         const leader = await findLeader(this.#leadership, remainingMs, context.signal).catch(

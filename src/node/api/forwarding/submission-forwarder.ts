@@ -17,6 +17,7 @@ import { OPERATION_LIFETIME_MS } from "../../../rpc/transport/operation-id.js";
 import { queueErrorFrom } from "../../../rpc/transport/status.js";
 import { createTaskIdGenerator } from "../../../rpc/transport/task-ids.js";
 import { type CallContext, timeLeftMs } from "../server/unary-call.js";
+import type { FailoverWait } from "../failover-wait.js";
 import type { LeaderTaskOperations } from "../handlers.js";
 import { detachedContext, type Forwarder } from "./forwarding.js";
 import { hopsOf } from "./leader-caller.js";
@@ -32,12 +33,14 @@ interface SingleSubmission {
 export class SubmissionForwarder {
   readonly #operations: LeaderTaskOperations;
   readonly #forwarder: Forwarder;
+  readonly #failover: FailoverWait | undefined;
   readonly #newId = createTaskIdGenerator();
   /** Items that share a call must agree on whether they may have been sent before. */
   readonly #firstSendBatcher = this.#createBatcher(false);
   readonly #resendBatcher = this.#createBatcher(true);
 
-  constructor(operations: LeaderTaskOperations, forwarder: Forwarder) {
+  constructor(operations: LeaderTaskOperations, forwarder: Forwarder, failover?: FailoverWait) {
+    this.#failover = failover;
     this.#operations = operations;
     this.#forwarder = forwarder;
   }
@@ -134,7 +137,8 @@ export class SubmissionForwarder {
           forResend: (request) => ({ ...request, resend: true }),
           repeat: "same",
           local: async (request) => ({
-            results: await this.#operations.submit(request, timeLeftMs(context)),
+            results: await (this.#failover?.submit(this.#operations, request, context) ??
+              this.#operations.submit(request, timeLeftMs(context))),
             creditBytes: this.#operations.creditBytes(sender),
             atomic,
           }),

@@ -91,6 +91,8 @@ interface Call {
   readonly needsReserve?: boolean | undefined;
   /** Once an item must wait for memory, later ones must not overtake it. */
   exhaustion?: QueueError;
+  /** By concurrency key: the rejection of an item that waits for Redis, if later ones must wait with it. */
+  readonly waitingKeys?: Map<string, QueueError> | undefined;
   /** Resolves once the slices so far have been proposed. */
   proposed: Promise<void> | undefined;
 }
@@ -130,9 +132,14 @@ export class Submissions {
    * Returns a result for each item, in order. Items are accepted or rejected independently, unless the request is
    * atomic.
    * @param timeoutMs how long the call may wait before it starts
+   * @param rule "keep-key-order" if the caller repeats the items that fail with "redis_unavailable"
    * @throws QueueError "overloaded", "not_leader", "outcome_unknown", or the error of an atomic batch's item
    */
-  async submit(request: SubmitTasksRequest, timeoutMs?: number): Promise<SubmitTaskResult[]> {
+  async submit(
+    request: SubmitTasksRequest,
+    timeoutMs?: number,
+    rule?: "keep-key-order",
+  ): Promise<SubmitTaskResult[]> {
     const { admission, reserve, flowControl, types, proposer } = this.#parts;
     const needsReserve = reserve?.isNeededFor(request.items, writerOf);
     admission.admitWrite();
@@ -144,6 +151,7 @@ export class Submissions {
       request,
       results,
       needsReserve,
+      waitingKeys: rule && new Map(),
       acceptedIds: new Set(),
       proposed: undefined,
     };
@@ -338,8 +346,7 @@ export class Submissions {
       item.existing = deduplicator.find(definition, lookup);
       const rejection =
         item.existing === undefined
-          ? (deduplicator.rejectionOf(definition, lookup, acceptedIds) ??
-            this.#memoryRejectionOf(item, call))
+          ? (this.#lookupRejectionOf(item, lookup, call) ?? this.#memoryRejectionOf(item, call))
           : undefined;
       if (item.existing?.isKeyHolder === true && definition.idempotencyKey !== "" && recordsKeys) {
         item.definition = keyRecordOf(definition, item.existing.id);
@@ -349,6 +356,15 @@ export class Submissions {
       else results[item.position] = this.#parts.toRejection(rejection);
       return rejection === undefined;
     });
+  }
+
+  #lookupRejectionOf({ definition, position }: Item, lookup: LookupResult, call: Call): unknown {
+    const { request, waitingKeys, acceptedIds } = call;
+    const key = request.items[position]?.concurrencyKey ?? "";
+    const rejection =
+      waitingKeys?.get(key) ?? this.#deduplicator.rejectionOf(definition, lookup, acceptedIds);
+    if (key !== "" && rejection?.code === "redis_unavailable") waitingKeys?.set(key, rejection);
+    return rejection;
   }
 
   /** Only new tasks need memory, so a handler that runs again gets past the children that it already has. */

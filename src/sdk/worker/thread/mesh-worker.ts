@@ -13,6 +13,7 @@ import {
   type WorkerWelcome,
 } from "../../../gen/mesh/v1/external_worker_service.js";
 import type { LeaseGrant, WorkerKeepalive } from "../../../gen/mesh/v1/worker_service.js";
+import { OutageClock } from "../../../rpc/transport/outage-clock.js";
 import { MeshClient } from "../../../rpc/calls/mesh-client.js";
 import type { NodeDirectory } from "../../../rpc/calls/peers.js";
 import { VERSION } from "../../../platform/config/version.js";
@@ -88,6 +89,7 @@ export class MeshWorker {
   /** Identifies this process. See `session` in the protocol. */
   readonly #session = randomBytes(SESSION_BYTES).toString("hex");
   readonly #startedAtMs = Date.now();
+  readonly #outage = new OutageClock();
   #client: MeshClient | undefined;
   #agent: WorkerAgent | undefined;
   #stalls: StallWatch | undefined;
@@ -404,6 +406,7 @@ export class MeshWorker {
         failed: (assignment, result) => this.#logFailure(assignment, result),
       },
       mesh: {
+        outage: this.#outage,
         get: (request, signal) => this.#openClient().get(request, signal),
         submit: (request, signal) => this.#openClient().submit(request, signal),
         recordSteps: (request) => this.#openClient().recordSteps(request),
@@ -441,7 +444,12 @@ export class MeshWorker {
       const stream = this.#group.streamOf(this.#member);
       const records = () => (stream?.nodes ?? []).map((address) => ({ id: address, address }));
       const directory = { records, formation: undefined };
-      this.#client = new MeshClient({ ...this.#options.mesh, directory, retryForMs: RETRY_FOR_MS });
+      this.#client = new MeshClient({
+        ...this.#options.mesh,
+        directory,
+        retryForMs: RETRY_FOR_MS,
+        outage: this.#outage,
+      });
       this.#client.start();
     }
     return this.#client;

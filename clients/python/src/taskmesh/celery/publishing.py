@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import ContextVar
@@ -80,15 +79,15 @@ class DeadlineStore(Store):
             raise
 
     async def _until_deadline(self, call: Callable[[], Awaitable[T]]) -> T:
-        mesh = self._app.connection.mesh
-        deadline = time.monotonic() + self._seconds_left
+        mesh, now = self._app.connection.mesh, self._app.connection.outage.now
+        deadline = now() + self._seconds_left
         cause: UnavailableError | None = None
 
         async def watch() -> Exception:
-            while time.monotonic() < deadline:
+            while now() < deadline:
                 if await mesh.is_refused():
                     return outcome_unknown()
-                await asyncio.sleep(min(deadline - time.monotonic(), REFUSAL_CHECK_SECONDS))
+                await asyncio.sleep(min(deadline - now(), REFUSAL_CHECK_SECONDS))
             reason = f"the mesh did not confirm the message within {self._seconds:g} s"
             if cause is not None and cause.code == "overloaded":
                 reason += f" ({cause})"
@@ -106,4 +105,4 @@ class DeadlineStore(Store):
                         cause = error
                     await asyncio.sleep(RETRY_SECONDS)
         finally:
-            self._seconds_left = deadline - time.monotonic()
+            self._seconds_left = deadline - now()

@@ -520,7 +520,7 @@ class App:
 
     def _connect(self) -> Connection:
         is_default = self._has_default_timeout and self.timeout == DEFAULT_TIMEOUT_SECONDS
-        return Connection(self.nodes, self.channels, self.timeout, excludes_transfers=is_default)
+        return Connection(self.nodes, self.channels, self.timeout, is_default_timeout=is_default)
 
     @property
     def connection(self) -> Connection:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 import uuid
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
@@ -235,7 +234,9 @@ class Session:
             else {"stream": lambda node: node.queues.StreamTransactions}
         )
         self._id, self._sequence = str(uuid.uuid4()), 0
-        self._batcher = Batcher(self._send_all, connection.retry_for, time.monotonic, expires=True)
+        self._batcher = Batcher(
+            self._send_all, connection.retry_for, connection.outage.now, expires=True
+        )
 
     def send(self, transaction: Transaction) -> asyncio.Future[TransactionResult]:
         # With a common key, one call is in flight and later transactions share the next.
@@ -273,21 +274,22 @@ async def _call(
     **options: Any,
 ) -> Any:
     """Unlike `Mesh.call`, it also retries temporary rejections, as while Redis is rebuilt."""
-    deadline, may_be_applied = time.monotonic() + retry_for, False
+    now = connection.outage.now
+    deadline, may_be_applied = now() + retry_for, False
     await connection.mesh.require_version("store", connection.retry_for)
     while True:
         try:
             return await connection.mesh.call(
                 method,
                 lambda _: request,
-                retry_for=deadline - time.monotonic(),
+                retry_for=deadline - now(),
                 is_write=is_write,
                 **options,
             )
         except TaskmeshError as error:
             may_be_applied |= is_write and error.code == "outcome_unknown"
             pause = error.retry_after or RETRY_SECONDS
-            if not isinstance(error, UnavailableError) or time.monotonic() + pause >= deadline:
+            if not isinstance(error, UnavailableError) or now() + pause >= deadline:
                 if may_be_applied:
                     raise outcome_unknown() from error
                 raise

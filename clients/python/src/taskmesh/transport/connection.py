@@ -26,6 +26,7 @@ from .delivery import Delivery, current_delivery
 from .forks import PerProcess
 from .mesh import OPTIONAL_FIELDS_VERSION, Mesh
 from .node import Method
+from .outage_clock import OutageClock
 from .outages import until_available, waits_out_outages
 from .transfer_clock import TransferClock
 from .writer import name_writer, until_admitted
@@ -37,7 +38,7 @@ DATA_LIMIT_TTL_SECONDS = 10.0
 
 
 class Connection:
-    """:param excludes_transfers: whether `timeout` pauses while large messages are in transit"""
+    """:param is_default_timeout: if so, it pauses for large transfers and for Redis outages"""
 
     #: Whether tasks stay in this process, as in the eager and capture modes.
     is_local = False
@@ -48,11 +49,12 @@ class Connection:
         channels: Channels,
         timeout: float,
         *,
-        excludes_transfers: bool = False,
+        is_default_timeout: bool = False,
     ) -> None:
-        self._excludes_transfers = excludes_transfers
+        self._is_default_timeout = is_default_timeout
+        self.outage = OutageClock(is_fixed=not is_default_timeout)
         self._transfers = PerProcess(TransferClock)
-        self._mesh = PerProcess(lambda: Mesh(seeds, channels, self._transfers.get()))
+        self._mesh = PerProcess(lambda: Mesh(seeds, channels, self._transfers.get(), self.outage))
         self._background = PerProcess(create_loop)
         self.timeout = timeout
         #: The window for starting retries. The last try needs time to report its failure.
@@ -185,14 +187,16 @@ class Connection:
         delivery = Delivery(is_resend=is_resend)
         current_delivery.set(delivery)
         seconds = None if waits_out_outages() else self.timeout
-        return await with_timeout(seconds, work, clock=self._clock, delivery=delivery)
+        return await with_timeout(
+            seconds, work, clock=self._clock, now=self.outage.now, delivery=delivery
+        )
 
     @property
     def _clock(self) -> TransferClock | None:
-        return self._transfers.get() if self._excludes_transfers else None
+        return self._transfers.get() if self._is_default_timeout else None
 
     def _create_writes(self) -> Writes:
-        now = self._clock.now if self._clock else time.monotonic
+        now = self.mesh.now if self._is_default_timeout else time.monotonic
         return Writes(self.mesh, self.retry_for, now)
 
 
@@ -201,11 +205,12 @@ async def with_timeout(
     work: Coroutine[Any, Any, T],
     timeout_detail: str = "the operation may or may not have been applied",
     clock: TransferClock | None = None,
+    now: Callable[[], float] = time.monotonic,
     delivery: Delivery | None = None,
 ) -> T:
     try:
         if clock is not None and seconds is not None:
-            return await clock.wait_for(work, seconds)
+            return await clock.wait_for(work, seconds, now)
         async with asyncio.timeout(seconds):
             return await work
     except TimeoutError:

@@ -25,6 +25,7 @@ from .delivery import current_delivery
 from .dial import seeds_of
 from .known_members import known_members, remember_members
 from .node import CONNECT_SECONDS, Method, Node, Reachability
+from .outage_clock import OutageClock
 from .outages import until_available
 from .outcomes import (
     CallOutcome,
@@ -72,10 +73,12 @@ class HeartbeatTimeout(Exception):
 
 
 class Mesh:
-    def __init__(self, seeds: Sequence[str], channels: Channels, clock: TransferClock) -> None:
+    def __init__(
+        self, seeds: Sequence[str], channels: Channels, clock: TransferClock, outage: OutageClock
+    ) -> None:
         self._seeds = seeds_of(seeds)
         self._channels = channels
-        self._clock = clock
+        self._clock, self.outage = clock, outage
         self._nodes = {address: Node(address, channels, self._clock) for address in self._seeds}
         self._leader: str | None = None
         self._term = 0
@@ -102,6 +105,10 @@ class Mesh:
         leader = self._nodes.get(self._leader or "")
         return leader.address if leader and leader.channel.is_open else None
 
+    def now(self) -> float:
+        """The clock of a call's deadline. Single tries and heartbeats ignore Redis outages."""
+        return self._clock.now() - self.outage.stopped_seconds()
+
     async def call(
         self,
         method: Method,
@@ -127,7 +134,7 @@ class Mesh:
         """
         if on_delivery is None and is_write and (delivery := current_delivery.get()):
             on_delivery = delivery.count
-        deadline, lost_responses = self._clock.now() + retry_for, 0
+        deadline, lost_responses = self.now() + retry_for, 0
         if checks_version and self._version < MINIMUM_VERSION:
             # Concurrent calls share the discovery, which keeps their order.
             await self._refresh_leader()
@@ -182,7 +189,7 @@ class Mesh:
                         may_be_applied, lost_responses = is_write, lost_responses + 1
                         node.avoided_until = time.monotonic() + AVOID_SECONDS
                         break
-            if self._clock.now() + backoff >= deadline:
+            if self.now() + backoff >= deadline:
                 if may_be_applied:
                     raise outcome_unknown()
                 problem = self._channels.handshakes.problem_of(self._nodes)
@@ -209,7 +216,7 @@ class Mesh:
     ) -> None:
         """Nodes of the previous release would silently ignore the field."""
         if self._version < version:
-            await self._read_version(self._clock.now() + retry_for, is_write=True)
+            await self._read_version(self.now() + retry_for, is_write=True)
         if self._version < version:
             message = f"{field} requires mesh version {version}: {UPGRADE}, or omit it"
             raise UnavailableError("not_upgraded", message, field=field, retry_after=1.0)
@@ -221,13 +228,13 @@ class Mesh:
                 cluster = await self.call(
                     lambda node: node.cluster.GetCluster,
                     lambda _: GetClusterRequest(without_counts=True),
-                    retry_for=deadline - self._clock.now(),
+                    retry_for=deadline - self.now(),
                     checks_version=False,
                 )
                 self._version = cluster.version
                 if cluster.version >= MINIMUM_VERSION:
                     return
-                if self._clock.now() + MAX_BACKOFF_SECONDS >= deadline:
+                if self.now() + MAX_BACKOFF_SECONDS >= deadline:
                     raise _below_minimum(cluster)
                 await asyncio.sleep(MAX_BACKOFF_SECONDS)
         except UnavailableError as error:
@@ -298,7 +305,7 @@ class Mesh:
     async def _call_on_stream(
         self, node: Node, method: Method, request: Any, deadline: float, heartbeat_timeout: float
     ) -> Any:
-        size_bytes, start_within = request.ByteSize(), max(0.0, deadline - self._clock.now())
+        size_bytes, start_within = request.ByteSize(), max(0.0, deadline - self.now())
         stream = node.stream_for(method, size_bytes)
         response = stream.send(request, size_bytes, start_within)
         abandon = partial(stream.abandon, response)
@@ -316,7 +323,7 @@ class Mesh:
 
     async def _resend(self, node: Node, method: Method, request: Any, deadline: float) -> Any:
         """Uses a unary call, because a proxy may have ended the stream for its total size."""
-        seconds = max(TRY_TIMEOUT_SECONDS, deadline - self._clock.now())
+        seconds = max(TRY_TIMEOUT_SECONDS, deadline - self.now())
         response = asyncio.create_task(node.call(method, request, seconds))
         return await self._await_batch(node, response, response.cancel, seconds)
 
@@ -332,11 +339,11 @@ class Mesh:
 
         :raises RpcError: as a unary call does
         """
-        deadline = self._clock.now() + seconds
+        deadline = self.now() + seconds
 
         async def watch() -> Exception:
             # After a stall of this process, a response that has arrived still counts.
-            while response.done() or self._clock.now() < deadline:
+            while response.done() or self.now() < deadline:
                 if is_silent():
                     return HeartbeatTimeout()
                 is_stale = time.monotonic() - self._discovered_at >= SLOW_CALL_SECONDS / 2
@@ -460,6 +467,7 @@ class Mesh:
         except RpcError:
             return False
         self._update_members([member.address for member in cluster.members])
+        self.outage.announce(cluster.redis_wait_ms / 1000)
         if cluster.leader_address == "" or (self._leader and cluster.term < self._term):
             return False
         remember_members(self._seeds, (member.address for member in cluster.members))

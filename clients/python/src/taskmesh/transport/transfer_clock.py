@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from .watchdog import Watchdog
@@ -34,14 +34,16 @@ class TransferClock:
         self.stopped_seconds += now - max(since, self._stopped_until)
         self._stopped_until = now
 
-    async def wait_for(self, work: Awaitable[T], seconds: float) -> T:
-        """:raises TimeoutError: after `seconds` on this clock"""
-        stopped_before, deadline = self.stopped_seconds, time.monotonic() + seconds
+    async def wait_for(
+        self, work: Awaitable[T], seconds: float, now: Callable[[], float] = time.monotonic
+    ) -> T:
+        """:raises TimeoutError: after `seconds` by `now`, without the time of transfers"""
+        stopped_before, deadline = self.stopped_seconds, now() + seconds
 
         async def watch() -> Exception:
             while True:
                 extension = min(self.stopped_seconds - stopped_before, MAX_EXTENSION_SECONDS)
-                if (remaining_seconds := deadline + extension - time.monotonic()) <= 0:
+                if (remaining_seconds := deadline + extension - now()) <= 0:
                     return TimeoutError()
                 await asyncio.sleep(remaining_seconds)
 

@@ -33,7 +33,7 @@ DIGIT_PAIRS = [high + low for high in CROCKFORD for low in CROCKFORD]
 
 class Writes:
     def __init__(self, mesh: Mesh, retry_for: float, now: Callable[[], float]) -> None:
-        self._mesh = mesh
+        self._mesh, self._now = mesh, now
         self._submissions = Batcher(
             self._send_submissions, retry_for, now, expires=True, adds_tasks=True
         )
@@ -55,7 +55,7 @@ class Writes:
         _require_at_most(len(tasks), MAX_ATOMIC_ITEMS, "items")
         data_bytes = sum(len(task.data.encode()) for task in tasks)
         _require_at_most(data_bytes, MAX_ATOMIC_BYTES, "bytes of data")
-        deadline, delivery = time.monotonic() + self._retry_for, current_delivery.get()
+        deadline, delivery = self._now() + self._retry_for, current_delivery.get()
         await self._mesh.require_version("atomic", self._retry_for)
 
         async def send(expires_at_ms: int) -> SubmitTasksResponse:
@@ -70,7 +70,7 @@ class Writes:
                     without_data=True,
                     sender=self._atomic_sender,
                 ),
-                retry_for=deadline - time.monotonic(),
+                retry_for=deadline - self._now(),
                 is_write=True,
                 stream=lambda node: node.tasks.StreamSubmissions,
             )
@@ -100,7 +100,7 @@ class Writes:
     async def _send_submissions(
         self, batch: Batch[SubmitTaskRequest]
     ) -> BatchResponse[SubmitTaskResponse]:
-        deadline = time.monotonic() + batch.retry_for
+        deadline = self._now() + batch.retry_for
         tasks, deliveries = batch.items, batch.deliveries
         # The positions of the tasks in the request.
         sent = list(range(len(tasks)))
@@ -123,12 +123,13 @@ class Writes:
                     brief=True,
                     without_data=True,
                     sender=batch.sender,
+                    waits_for_redis=not self._mesh.outage.is_fixed,
                 )
 
             response: SubmitTasksResponse = await self._mesh.call(
                 lambda node: node.tasks.SubmitTasks,
                 request,
-                retry_for=deadline - time.monotonic(),
+                retry_for=deadline - self._now(),
                 is_write=True,
                 stream=lambda node: node.tasks.StreamSubmissions,
                 on_delivery=count,
