@@ -55,7 +55,13 @@ export class Release {
     this.#directory = path.join(servers.network.dataDirOf("operator"), "taskmesh-cluster");
   }
 
-  async install(...initOptions: string[]): Promise<void> {
+  async install(): Promise<void> {
+    await this.startCluster();
+    await this.init("--image", "registry.example.com/taskmesh:1");
+    await this.upgrade("--wait");
+  }
+
+  async startCluster(): Promise<void> {
     await this.#servers.names.start(SEARCH_PATH);
     this.cluster = await startControlPlane((cleanup) => this.#cleanups.push(cleanup));
     await this.cluster.kubectl("create", "namespace", NAMESPACE);
@@ -63,8 +69,6 @@ export class Release {
     await this.cluster.kubectl("label", "namespace", NAMESPACE, profile);
     this.kubelet = new Kubelet(this.cluster, this.#servers, NAMESPACE);
     this.#cleanups.push(() => this.kubelet.stop());
-    await this.init("--image", "registry.example.com/taskmesh:1", ...initOptions);
-    await this.upgrade("--wait");
   }
 
   async remove(): Promise<void> {
