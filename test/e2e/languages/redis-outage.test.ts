@@ -51,7 +51,7 @@ for (const [name, fault] of Object.entries(FAULTS))
     const redis = await RedisServer.start({ appendOnly: true });
     onTestFinished(() => redis.stop());
     const mesh = await MeshProcess.start({
-      config: { redis: { url: redis.url, failoverWaitMs: 60_000 }, raft: { tickMs: 200 } },
+      config: { redis: { url: redis.url, failoverWaitMs: 60_000 } },
     });
     onTestFinished(() => mesh.close(), 60_000);
     const nodes = mesh.ports.slice(1).map((port) => `127.0.0.1:${port}`);

@@ -25,6 +25,7 @@ import {
   MAX_LEADER_CALLS,
   MAX_RESENDS,
 } from "../../../rpc/transport/fixed-limits.js";
+import { OutageClock } from "../../../rpc/transport/outage-clock.js";
 import { queueErrorFrom } from "../../../rpc/transport/status.js";
 import type { LeadershipView } from "../handlers.js";
 import { type CallContext, timeLeftMs } from "../server/unary-call.js";
@@ -39,8 +40,8 @@ export interface ForwarderOptions {
   readonly leaderWaitMs?: number;
   /** Log time as this node knows it, in milliseconds since the epoch. Default: the local clock. */
   readonly now?: () => number;
-  /** While it waits for Redis, a call is resent however often Redis interrupts it. */
-  readonly outage?: { readonly isWaiting: boolean } | undefined;
+  /** While it waits for Redis, a call is resent however often Redis or a new leader interrupts it. */
+  readonly outage?: OutageClock | undefined;
 }
 
 export class Forwarder {
@@ -48,12 +49,12 @@ export class Forwarder {
   readonly #caller: LeaderCaller;
   readonly #leaderWaitMs: number;
   readonly #now: () => number;
-  readonly #maxResends: () => number;
+  readonly #outage: OutageClock;
   #inFlight = 0;
 
   constructor(options: ForwarderOptions) {
     this.#now = options.now ?? Date.now;
-    this.#maxResends = () => (options.outage?.isWaiting === true ? Infinity : MAX_RESENDS);
+    this.#outage = options.outage ?? OutageClock.FIXED;
     this.#leadership = options.leadership;
     this.#leaderWaitMs = options.leaderWaitMs ?? DEFAULT_LEADER_WAIT_MS;
     this.#caller = new LeaderCaller({ ...options, connectTimeoutMs: this.#leaderWaitMs });
@@ -109,16 +110,17 @@ export class Forwarder {
     const { request, forResend, repeat } = operation;
     // Use the monotonic clock, because the wall clock may be adjusted while the call waits.
     const deadlineMs = performance.now() + timeLeftMs(context);
+    const retryForMs = (): number =>
+      Math.min(this.#leaderWaitMs, (deadlineMs - performance.now()) * LEADER_WAIT_SHARE);
     const outcome = await retryCall({
       repeat,
-      retryForMs: () =>
-        Math.min(this.#leaderWaitMs, (deadlineMs - performance.now()) * LEADER_WAIT_SHARE),
-      maxResends: this.#maxResends,
-      isFinal: (failure) => context.signal.aborted || foundNoLeader(failure),
+      retryForMs,
+      outage: this.#outage,
+      maxResends: () => (this.#outage.isWaiting ? Infinity : MAX_RESENDS),
+      isFinal: (failure) => context.signal.aborted || retryForMs() <= 0 || foundNoLeader(failure),
       attempt: async ({ remainingMs, lostResponses }) => {
-        const leader = await findLeader(this.#leadership, remainingMs, context.signal).catch(
-          failureOf,
-        );
+        const waitMs = this.#outage.isWaiting ? retryForMs() : remainingMs;
+        const leader = await findLeader(this.#leadership, waitMs, context.signal).catch(failureOf);
         if ("error" in leader) return leader;
         const outgoing = lostResponses > 0 ? (forResend?.(request) ?? request) : request;
         return this.#caller.run(operation, outgoing, leader, context, 0);

@@ -41,8 +41,7 @@ const handlers = {
     await client.get(id);
   },
 };
-// On a starved machine, a worker rightly aborts if its witnesses are late. The lease is shorter than the outage.
-await createWorker({ handlers, concurrency: 100, fastTakeover: false }).start();
+await createWorker({ handlers, concurrency: 100 }).start();
 const known = await client.submit("process", null, LATER);
 
 setDefaultBackendFactory(taskmeshBackend());

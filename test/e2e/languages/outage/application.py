@@ -65,7 +65,7 @@ def new_id() -> str:
 
 
 def make_calls() -> None:
-    worker = taskmesh.Worker(app, concurrency=50, fast_takeover=False)
+    worker = taskmesh.Worker(app, concurrency=50)
     threads.submit(asyncio.run, worker.run())
     worker._registered.result()
     known = app.submit("process", delay=3600)

@@ -6,6 +6,7 @@ import { describe, expect, test, vi } from "vitest";
 import { ClientPool } from "../../../../src/rpc/transport/client-pool.js";
 import { detachedContext, Forwarder } from "../../../../src/node/api/forwarding/forwarding.js";
 import { FORWARDED_METADATA_KEY } from "../../../../src/node/api/forwarding/leader-caller.js";
+import { OutageClock } from "../../../../src/rpc/transport/outage-clock.js";
 import { problemOf } from "../../../../src/rpc/transport/status.js";
 import type { SubmitTasksRequest } from "../../../../src/gen/mesh/v1/task_service.js";
 import { expiredError, QueueError } from "../../../../src/contract/errors.js";
@@ -171,6 +172,31 @@ describe("a node with no known leader", () => {
       expect(onSettled).toHaveBeenCalledWith(expect.objectContaining({ code: "no_leader" }));
     },
   );
+
+  test.each([
+    ["a new leader", { kind: "self" }, "done"],
+    ["no leader", { kind: "unknown" }, expect.objectContaining({ code: "no_leader" })],
+  ] as const)("that has held a call for Redis finds %s in time", async (_, next, expected) => {
+    vi.useFakeTimers();
+    afterTest(() => void vi.useRealTimers());
+    const [leadership, outage] = [new FakeLeadership(), new OutageClock()];
+    const forwarder = new Forwarder({ leadership, clients: new ClientPool(), outage });
+    const held = async () => {
+      await new Promise((resolve) => setTimeout(resolve, 20_000));
+      leadership.become(next);
+      throw new QueueError("not_leader", "deposed");
+    };
+    const local = vi.fn().mockImplementationOnce(held).mockResolvedValue("done");
+    const operation = { request: {}, repeat: "same", local, stub: vi.fn() } as const;
+    const onSettled = vi.fn();
+    leadership.become({ kind: "self" });
+    outage.announce(60_000);
+
+    void forwarder.run(operation, detachedContext(Date.now() + 70_000)).then(onSettled, onSettled);
+    await vi.advanceTimersByTimeAsync(23_000);
+
+    expect(onSettled).toHaveBeenCalledWith(expected);
+  });
 
   test("returns not_leader for a forwarded call", async () => {
     const node = await startNode({ leaderWaitMs: 50 });
