@@ -2,7 +2,7 @@
 import { existsSync, statSync } from "node:fs";
 import path from "node:path";
 import type { ChannelCredentials } from "@grpc/grpc-js";
-import { isLoopback } from "../../contract/input/host-port.js";
+import { isLoopback, joinHostPort } from "../../contract/input/host-port.js";
 import type { RequestOf, ResponseOf } from "../../contract/operations.js";
 import type { LoadedConfig } from "../../platform/config/load.js";
 import type { Config } from "../../platform/config/schema.js";
@@ -87,7 +87,12 @@ export class TokenClient {
 
   async #connect(): Promise<MeshClient> {
     const registered = await registeredAddresses(this.#loaded.config);
-    const addresses = new Set([...registered, ...meshAddresses(this.#loaded)]);
+    const { gateway, nodes } = this.#loaded.config;
+    // Pods can be reached from outside only through a forwarded port.
+    const atGateway = isAdminFolder(this.#loaded)
+      ? [joinHostPort(gateway.host, nodes.grpcPort)]
+      : [];
+    const addresses = new Set([...registered, ...meshAddresses(this.#loaded), ...atGateway]);
     const records = [...addresses].map((address) => ({ id: address, address }));
     const mesh = new MeshClient({
       directory: { records: () => records, formation: undefined },

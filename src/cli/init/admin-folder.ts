@@ -119,8 +119,10 @@ async function writeCredentials(
   const { mesh } = authority;
   await authority.issue({ mesh, role: "client", name: "client" }, [], DEFAULT_DAYS);
   updateTokenFile(path.join(folder, TOKENS_FILE), () => kept);
-  addToken(folder, "admin", "admin");
-  addToken(folder, "application", "operate", reservedNames);
+  addToken(folder, "admin", [{ role: "admin" }]);
+  // A replacement must not get more access than the token that it replaces.
+  const replaced = kept.findLast(({ name }) => /^application(-\d+)?$/.test(name));
+  addToken(folder, "application", replaced?.grants ?? [{ role: "operate" }], reservedNames);
   const settings = { mesh, "tls.folder": CERTS_FOLDER, "access.tokensFile": TOKENS_FILE };
   writeFileSync(path.join(folder, CONFIG_FILE), withSettings("{}\n", settings), OWNER_ONLY);
 }
@@ -129,17 +131,14 @@ async function writeCredentials(
 export function addToken(
   folder: string,
   purpose: string,
-  role: "admin" | "operate" | "read",
+  grants: StoredToken["grants"],
   reservedNames: readonly string[] = [],
 ): void {
   const { token, record } = newToken();
   writeFileSync(path.join(folder, `${purpose}.token`), `${token}\n`, OWNER_ONLY);
   updateTokenFile(path.join(folder, TOKENS_FILE), (tokens) => {
     const name = unusedName(purpose, [...reservedNames, ...tokens.map((one) => one.name)]);
-    return [
-      ...tokens,
-      { name, ...record, grants: [{ role }], createdAt: new Date().toISOString() },
-    ];
+    return [...tokens, { name, ...record, grants, createdAt: new Date().toISOString() }];
   });
 }
 

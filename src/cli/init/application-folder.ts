@@ -58,7 +58,7 @@ export function updateApplicationSecrets(
   return fallback !== undefined;
 }
 
-function newestValid(
+export function newestValid(
   tokens: readonly (string | undefined)[],
   accepted: readonly StoredToken[],
 ): string | undefined {

@@ -100,10 +100,7 @@ async function initPods(namespace: string, options: InitOptions): Promise<void> 
   if (replicas === 2) throw usageError("a mesh of two pods stops if either fails: use 1, 3 or 5");
   const image = options.image === undefined ? undefined : parseImage(options.image);
   const { writeRelease } = await import("./kubernetes.js");
-  const { unrevokedIds } = await import("./token-merge.js");
-  // The pods are often out of reach, so they are called only if updating their Secret is not enough.
-  const needsMesh = unrevokedIds(path.join(directory, "admin")).length > 0;
-  const meshTokens = needsMesh ? await runningMeshTokens(directory) : undefined;
+  const meshTokens = options.refresh ? await runningMeshTokens(directory) : undefined;
   const request = { directory, namespace, image, replicas, mesh, redisUrl, newAdmin, meshTokens };
   printRelease(await writeRelease(request));
   if (newAdmin) printPodRotation(namespace, directory);

@@ -74,7 +74,7 @@ export function printRelease(release: Release): void {
     `  -f ${shellQuote(valuesFile)} -f ${shellQuote(secretsFile)}`,
   ]);
   section("Check the mesh from here", [
-    `kubectl --namespace ${namespace} port-forward service/${name} 5000 &`,
+    `kubectl --namespace ${namespace} port-forward service/${name} 5000 50051 &`,
     ...adminVariables(admin),
     "taskmesh status",
   ]);
@@ -83,6 +83,13 @@ export function printRelease(release: Release): void {
       `envFrom: [{ secretRef: { name: ${name}-connection } }]`,
     ]);
   } else printConnection(release);
+  if (release.hasMonitoringToken) return;
+  section(
+    "The PodMonitor has no valid token. To create one, run this command and then init again",
+    [
+      `taskmesh tokens add prometheus --role read --to ${shellQuote(path.resolve(admin, "prometheus.token"))}`,
+    ],
+  );
 }
 
 function adminVariables(admin: string): string[] {
@@ -95,9 +102,12 @@ function adminVariables(admin: string): string[] {
 export function printPodRotation(namespace: string, directory: string): void {
   const refresh = `taskmesh init --kubernetes ${namespace} --out ${shellQuote(directory)} --refresh`;
   section("Replace the lost CA. After each step, run the Helm command and wait two minutes", [
-    "1. Change nothing. The update revokes the lost admin token. Then restart the applications with the new Secret.",
-    `2. taskmesh certs renew && ${refresh}`,
-    `3. taskmesh certs renew --drop-old-ca && ${refresh}`,
+    "1. Change nothing. The update revokes the lost admin token.",
+    "2. Restart every application with the new Secret, or with a connection string that you create again.",
+    "   Older strings lack the new CA, so step 3 would disconnect them.",
+    `3. taskmesh certs renew && ${refresh}`,
+    `4. taskmesh certs renew --drop-old-ca && ${refresh}`,
+    "5. The lost folder also held the applications' former token: revoke it with taskmesh tokens remove.",
   ]);
 }
 

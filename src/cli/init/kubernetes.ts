@@ -12,6 +12,7 @@ import { usageError } from "../../tooling/exit.js";
 import { DEFAULT_DAYS, LOCAL_HOSTS } from "../commands/security/certs.js";
 import { NODES_FILE } from "../connect/mesh-addresses.js";
 import { addToken, writeAdmin, writeReplacement } from "./admin-folder.js";
+import { newestValid } from "./application-folder.js";
 import { createFolder, updateApplicationFolder } from "./deployment.js";
 import {
   CERTS_FOLDER,
@@ -69,6 +70,7 @@ export interface Release {
   readonly admin: string;
   readonly application: string;
   readonly hasToken: boolean;
+  readonly hasMonitoringToken: boolean;
 }
 
 /** Creates what is missing, and derives the secrets from the admin folder again. */
@@ -98,15 +100,24 @@ export async function writeRelease(request: ReleaseRequest): Promise<Release> {
   const { application, hasToken } = await updateApplicationFolder({ ...request, refresh: true });
 
   const connectionFile = path.join(application, CONNECTION_STRING_FILE);
+  const monitoring = monitoringFiles(admin);
   updateJson(files.secretsFile, {
     "secrets.files": { ...oldFiles, ...podFiles(admin) },
     "secrets.connection": hasToken
       ? { [CONNECTION_STRING_VARIABLE]: read(connectionFile).trim() }
       : {},
-    "secrets.monitoring": monitoringFiles(admin),
+    "secrets.monitoring": monitoring,
   });
   updateJson(files.valuesFile, { replicas, ...(image && { image }) });
-  return { name, namespace, ...files, admin, application, hasToken };
+  return {
+    name,
+    namespace,
+    ...files,
+    admin,
+    application,
+    hasToken,
+    hasMonitoringToken: "token" in monitoring,
+  };
 }
 
 async function createRelease(
@@ -128,7 +139,7 @@ async function createRelease(
   }
   await createFolder(admin, async (target) => {
     await writeAdmin(target, mesh);
-    addToken(target, MONITOR, "read");
+    addToken(target, MONITOR, [{ role: "read" }]);
   });
   const passwords = {
     TASKMESH_REDIS_PASSWORD: newPassword(),
@@ -161,7 +172,7 @@ async function replaceAdmin(
   const tokens = readTokenFile(tokensFile).filter(({ name }) => name !== MONITOR);
   const certificates = Object.entries(files).filter(([name]) => POD_CERTIFICATE.test(name));
   await writeReplacement(folder, mesh, Object.fromEntries(certificates), tokens);
-  addToken(folder, MONITOR, "read");
+  addToken(folder, MONITOR, [{ role: "read" }]);
 }
 
 function requireSameRelease(
@@ -222,13 +233,18 @@ function podFiles(admin: string): Record<string, string> {
   return Object.fromEntries(files.map((file) => [path.basename(file), read(file)]));
 }
 
+/** Empty if the token is no longer valid. */
 function monitoringFiles(admin: string): Record<string, string> {
+  const tokenFile = path.join(admin, `${MONITOR}.token`);
+  const token = existsSync(tokenFile) ? read(tokenFile).trim() : undefined;
+  const accepted = readTokenFile(path.join(admin, TOKENS_FILE));
+  if (token === undefined || newestValid([token], accepted) === undefined) return {};
   const certificate = path.join(admin, CERTS_FOLDER, `client-${MONITOR}`);
   return {
     "ca.crt": read(path.join(admin, CERTS_FOLDER, "ca.crt")),
     "tls.crt": read(`${certificate}.crt`),
     "tls.key": read(`${certificate}.key`),
-    token: read(path.join(admin, `${MONITOR}.token`)).trim(),
+    token,
   };
 }
 

@@ -47,8 +47,8 @@ export async function syncWithMesh(
   const listed = await revokeDeleted(admin, mesh);
   if (!("failure" in listed)) return listed;
   printError(
-    `the mesh's tokens were not checked (${listed.failure.message}): copying the folders replaces the edits of ` +
-      "the machines' tokens files, but does not revoke a token that only the mesh has",
+    `the mesh's tokens were not checked (${listed.failure.message}): the files may lack a token that was added on ` +
+      "a machine or pod, or hand out one that was revoked there. Distributing them replaces any edits of the machines' files",
   );
   const ids = unrevokedIds(admin);
   if (ids.length > 0) {
@@ -81,7 +81,7 @@ async function revokeDeleted(
 }
 
 /** The IDs of the deleted entries that stay valid until `revokeDeleted` succeeds. */
-export function unrevokedIds(admin: string): string[] {
+function unrevokedIds(admin: string): string[] {
   return [...deletedEntries(admin)].flatMap(([id, version]) => (version === LOGGED ? [id] : []));
 }
 

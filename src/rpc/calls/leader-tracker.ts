@@ -39,6 +39,13 @@ export class LeaderTracker {
   /** The leader and the members at the last periodic lookup. */
   #lastView = "";
 
+  #redisWaitEndMs = -Infinity;
+
+  /** Unlike `outage`, this also holds if the application has set its own timeout. */
+  get isWaitingForRedis(): boolean {
+    return this.#redisWaitEndMs > performance.now();
+  }
+
   /** @param outage receives the nodes' announcements */
   constructor(
     pool: ClientPool,
@@ -113,7 +120,10 @@ export class LeaderTracker {
     this.#meshId = cluster.meshId ?? this.#meshId;
     this.#version = cluster.version ?? this.#version;
     if ("slackMs" in cluster) this.#slackMs = cluster.slackMs ?? 0;
-    if ("redisWaitMs" in cluster) this.outage.announce(cluster.redisWaitMs ?? 0);
+    if ("redisWaitMs" in cluster) {
+      this.outage.announce(cluster.redisWaitMs ?? 0);
+      this.#redisWaitEndMs = performance.now() + (cluster.redisWaitMs ?? 0);
+    }
     if (cluster.leaderAddress === "" || cluster.term < this.#term) return;
     this.#term = cluster.term;
     this.#address = cluster.leaderAddress;

@@ -255,7 +255,10 @@ export class MeshCaller {
         throw unavailable("outcome_unknown", message, outcome.error);
       }
       case "gave-up": {
-        const rejection = retriesExhaustedError(outcome.last, this.#peers.lookupFailure);
+        const rejection =
+          outcome.last.kind === "lost" && this.#leaders.isWaitingForRedis
+            ? unavailable("redis_unavailable", "the call timed out while the mesh waited for Redis")
+            : retriesExhaustedError(outcome.last, this.#peers.lookupFailure);
         throw repeat === "none" ? rejection : notAccepted(rejection);
       }
     }

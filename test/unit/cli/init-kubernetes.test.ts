@@ -8,6 +8,7 @@ import { initCommand } from "../../../src/cli/init/command.js";
 import { CHART_FOLDER, withSettings } from "../../../src/cli/init/machine-config.js";
 import { parseConnectionString } from "../../../src/contract/input/connection-string.js";
 import { VERSION } from "../../../src/platform/config/version.js";
+import { updateTokenFile } from "../../../src/security/access/token-file.js";
 import { parseCertificates } from "../../../src/security/tls/certificate-files.js";
 import { CertificateFolder } from "../../../src/security/tls/certificate-folder.js";
 
@@ -109,6 +110,31 @@ test("a lost admin folder is replaced from the secrets", async () => {
   ]);
   expect(files["tokens.json"]).not.toContain(tokensIn(old)[0].id);
   expect(connection().token).not.toBe(oldToken);
+});
+
+test("a replacement of the applications' token has the same access", async () => {
+  await init(...NEW);
+  const grants = [{ role: "submit" as const, queues: ["mail"] }];
+  updateTokenFile(path.join(directory, "admin/tokens.json"), (tokens) =>
+    tokens.map((one) => (one.name === "application" ? { ...one, grants } : one)),
+  );
+  await init(...AGAIN);
+  rmSync(path.join(directory, "admin"), { recursive: true });
+
+  await init(...AGAIN, "--new-admin");
+
+  expect(tokensIn(secrets())).toContainEqual(
+    expect.objectContaining({ name: "application-2", grants }),
+  );
+});
+
+test("no Secret holds a token whose entry was deleted", async () => {
+  await init(...NEW);
+  updateTokenFile(path.join(directory, "admin/tokens.json"), (tokens) => tokens.slice(0, 1));
+
+  await init(...AGAIN);
+
+  expect([secrets().connection, secrets().monitoring]).toEqual([{}, {}]);
 });
 
 test.each([

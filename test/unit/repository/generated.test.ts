@@ -1,9 +1,10 @@
 // Tests that generated files are up to date with their sources.
 import { spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
+import { format } from "prettier";
 import { describe, expect, test } from "vitest";
 import { generatedHash } from "../../../src/bootstrap/setup.mjs";
-import { configJsonSchema } from "../../../src/platform/config/leaves.js";
+import { configJsonSchema, keysOf } from "../../../src/platform/config/leaves.js";
 import { buildCli } from "../../support/built-cli.js";
 import { commandsPage, settingsPage } from "../../support/reference-pages.js";
 import { pythonSdkPage, typescriptSdkPage } from "../../support/sdk-pages.js";
@@ -33,6 +34,23 @@ describe("generated files", () => {
     await expect(read("deploy/prometheus/taskmesh.rules.yml")).toMatchFileSnapshot(
       "../../../deploy/helm/taskmesh/files/taskmesh.rules.yml",
     );
+  });
+
+  test("the chart's schema has the names of the settings (npm run docs:reference)", async () => {
+    const file = "deploy/helm/taskmesh/values.schema.json";
+    const schema = JSON.parse(read(file)) as { properties: Record<string, object> };
+    const namesAt = (keys: string[]): object => {
+      const names = keysOf(keys);
+      const sections = names.filter((name) => keysOf([...keys, name]).length > 0);
+      const nested = sections.map((name) => [name, namesAt([...keys, name])] as const);
+      const properties = nested.length > 0 ? Object.fromEntries(nested) : undefined;
+      return { propertyNames: { enum: names }, properties };
+    };
+    schema.properties["config"] = { type: "object", ...namesAt([]) };
+
+    await expect(
+      await format(JSON.stringify(schema), { parser: "json", printWidth: 100 }),
+    ).toMatchFileSnapshot(`../../../${file}`);
   });
 
   test("typescript-sdk.md is up to date (npm run docs:reference)", async () => {

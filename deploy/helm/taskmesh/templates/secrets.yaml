@@ -9,6 +9,9 @@
 {{- with .Values.redis.url }}{{ $_ := set $secrets "redis" (dict "REDIS_URL" .) }}{{ end }}
 {{- end }}
 {{- if $secrets.files }}
+{{- if ne (.Values.config.mesh | default "taskmesh") (include "taskmesh.name" .) }}
+{{- fail "config.mesh and fullnameOverride differ: keep both as taskmesh init wrote them, because the certificates name them" }}
+{{- end }}
 {{- range until (int .Values.replicas) }}
 {{- if not (hasKey $secrets.files (printf "node-%s-%d.crt" (include "taskmesh.name" $) .)) }}
 {{- fail (printf "secrets.files has no certificate for the pod %s-%d: run taskmesh init --kubernetes with --replicas %d, and keep the fullnameOverride that it writes" (include "taskmesh.name" $) . (int $.Values.replicas)) }}

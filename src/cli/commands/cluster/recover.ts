@@ -172,8 +172,10 @@ async function fromBackup(
       ...moveLines(move),
     ]);
     const isMember = disks.some(({ identity }) => lineageOf(identity).includes(manifest.meshId));
-    if (replaces && !isCopy && !isMember) printError(COPY_HINT);
-    if (!isConfirmed(options, obstacle)) return;
+    const mayBeCopy = replaces && !isCopy && !isMember;
+    if (mayBeCopy) printError(COPY_HINT);
+    const advice = mayBeCopy ? ", or add --copy if that mesh should keep running" : "";
+    if (!isConfirmed(options, obstacle && obstacle + advice)) return;
     const recovered = await withProgress("restoring the mesh", () =>
       restoreBackup(plan, {
         self: { id, address: addressOf(options, config, id) },

@@ -261,7 +261,8 @@ function unknownName(
     "failure" in listed && mesh?.sharesFile === false
       ? `, but the mesh may still accept one (${listed.failure.message}): run this command again once it is reachable`
       : ': see "taskmesh tokens list"';
-  return new ExitError(`${file} has no token for ${name}${remedy}`);
+  const places = "failure" in listed ? `${file} has no` : `neither the mesh nor ${file} has a`;
+  return new ExitError(`${places} token for ${name}${remedy}`);
 }
 
 function reportUnconfirmed(followers: readonly string[], verb: "accept" | "reject"): void {

@@ -292,7 +292,8 @@ export class RunningPod {
   async #projectVolumes(): Promise<void> {
     const projected = this.#pod.spec.volumes.filter(({ secret, configMap }) => secret ?? configMap);
     while (this.#is("running")) {
-      for (const { name } of projected) await this.#updateVolume(name);
+      // The files stay if their Secret or ConfigMap is deleted.
+      for (const { name } of projected) await this.#updateVolume(name).catch(() => undefined);
       await sleep(2 * SYNC_MS);
     }
   }

@@ -93,6 +93,17 @@ describe("the chart's pods", { timeout: TIMEOUT_MS }, () => {
     expect(release.takeEvents()).toEqual([]);
   });
 
+  test("share their token changes with the admin folder through a forwarded port", async () => {
+    await release.exec(PODS[0], "taskmesh", "tokens", "add", "shop", "--role", "read");
+    const forward = `net.createServer((s) => stream.pipeline(s, net.connect(${PORTS.node}, "${release.pod(PODS[1]).address}"), s, () => {})).listen(${PORTS.node}, "127.0.0.1")`;
+    void servers.network.run("timeout", ["60", process.execPath, "-e", forward]);
+    await expect.poll(() => servers.network.exec("ss", "-Hltn"), POLL).toContain(`:${PORTS.node}`);
+
+    await release.init("--refresh");
+
+    expect(readFileSync(path.join(release.adminFolder, "tokens.json"), "utf8")).toContain('"shop"');
+  });
+
   test("return after all were replaced at once, each at the address of another", async () => {
     for (const [at, pod] of PODS.entries())
       release.kubelet.nextAddresses.set(pod, release.pod(PODS.at(at - 1) ?? "").address);

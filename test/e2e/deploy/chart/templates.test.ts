@@ -143,7 +143,9 @@ describe.skipIf(spawnSync("helm", ["version"]).status !== 0)("the chart (needs h
   test.for([
     ["replicas=2", "use 1, 3 or 5"],
     ["replicas=5", "no certificate for the pod taskmesh-3"],
-    ["fullnameOverride=other", "no certificate for the pod other-0"],
+    ["fullnameOverride=other", "keep both"],
+    ["config.mesh=other", "keep both"],
+    ["config.backups.kep=3", "kep"],
     ["replicaCount=5", "replicaCount"],
     ["image.repository=", "image.repository is empty"],
     ["resources.limits.memory=1Gi", "2Gi or more"],

@@ -36,6 +36,9 @@ test("the caller's own timeout applies during the wait", async () => {
   await expect(hurried.submit("note", null, { idempotencyKey: "hurried" })).rejects.toMatchObject({
     name: "UnavailableError",
   });
+  await expect(hurried.queues.list()).rejects.toMatchObject({
+    code: expect.toBeOneOf(["redis_unavailable", "timed_out"]) as string,
+  });
 
   expect(await announcedMs()).toBeGreaterThan(0);
   await mesh.startRedis();
