@@ -15,8 +15,8 @@ beforeAll(async () => {
 });
 afterAll(() => mesh.close(), 60_000);
 
-/** An endless stream, and a call that only `taskmesh up` supports. */
-const SKIPPED_CALLS = ["GET /events", "POST /chaos/nodes/{id}"];
+/** An endless stream, and calls that only `taskmesh up` or `taskmesh server` supports. */
+const SKIPPED_CALLS = ["GET /events", "POST /chaos/nodes/{id}", "GET /health/machine"];
 /** Runs last because it drains a node. */
 const LAST_CALL = "POST /workers/{id}/drain";
 
