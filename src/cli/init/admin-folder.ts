@@ -28,7 +28,7 @@ export async function writeAdmin(folder: string, mesh: string): Promise<void> {
 }
 
 /**
- * The machines keep their certificates and trust both CAs, so the mesh keeps
+ * Replaces a lost admin folder. The machines keep their certificates and trust both CAs, so the mesh keeps
  * running while the old CA is rotated out.
  * @param survivors the machines that stay in the mesh
  * @param retired the other machines that have a folder

@@ -88,6 +88,7 @@ export async function writeRelease(request: ReleaseRequest): Promise<Release> {
   const { fullnameOverride: name } = values;
   const replicas = request.replicas ?? values.replicas;
   const { files: oldFiles = {} } = readJson(files.secretsFile, secretsFile).secrets ?? {};
+  // The folder is missing only with `newAdmin`.
   await createFolder(admin, (target) => replaceAdmin(target, name, oldFiles));
 
   const pods = Array.from({ length: replicas }, (_, ordinal) => `${name}-${ordinal}`);
@@ -166,7 +167,7 @@ async function replaceAdmin(
 ): Promise<void> {
   const { [TOKENS_FILE]: tokensText } = files;
   if (tokensText === undefined)
-    throw usageError(`secrets.json has no secrets.files: recover it with helm get values`);
+    throw usageError("secrets.json has no secrets.files: recover it with helm get values");
   const tokensFile = path.join(folder, TOKENS_FILE);
   writeFileSync(tokensFile, tokensText, OWNER_ONLY);
   const tokens = readTokenFile(tokensFile).filter(({ name }) => name !== MONITOR);
@@ -208,14 +209,14 @@ async function issueMissingCertificates(
   { name: mesh, namespace, domain, pods }: Names,
 ): Promise<void> {
   const authority = new CertificateFolder(path.join(admin, CERTS_FOLDER), mesh);
-  const services = [mesh, `${mesh}.${namespace}`, `${mesh}.${namespace}.svc`];
-  const withDomain = (...hosts: string[]): string[] => [
-    ...hosts.flatMap((host) => [host, `${host}.cluster.local`]),
-    ...[`${mesh}.${namespace}.svc.cluster.local`, ...services, ...LOCAL_HOSTS],
+  const service = `${mesh}.${namespace}`;
+  const hostsWith = (ownHost: string): string[] => [
+    ...[ownHost, `${service}.svc`].flatMap((host) => [host, `${host}.cluster.local`]),
+    ...[service, mesh, ...LOCAL_HOSTS],
   ];
   const wanted = [
-    ...pods.map((pod) => ["node", pod, withDomain(`${pod}.${domain}`)] as const),
-    ["gateway", "gateway", withDomain(`*.${domain}`)] as const,
+    ...pods.map((pod) => ["node", pod, hostsWith(`${pod}.${domain}`)] as const),
+    ["gateway", "gateway", hostsWith(`*.${domain}`)] as const,
     ["client", MONITOR, []] as const,
   ];
   const issued = authority.list().map(({ identity }) => identity);
