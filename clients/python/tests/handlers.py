@@ -138,11 +138,15 @@ async def block_until_file(path: str) -> str:
 
 @app.task(max_attempts=1)
 def map_in_processes() -> list[int]:
-    with multiprocessing.get_context("fork").Pool(2) as pool:
-        result = pool.map(abs, [-1, -2])
-        # Leaving the block sends SIGTERM to the busy children.
-        pool.map_async(time.sleep, [3600, 3600])
-        return result
+    context = multiprocessing.get_context("fork")
+    # SIGTERM must end a busy child. It runs outside the pool, because CPython's `Pool.terminate`
+    # can deadlock if a call is still being dispatched.
+    busy = context.Process(target=time.sleep, args=(3600,))
+    busy.start()
+    busy.terminate()
+    busy.join()
+    with context.Pool(2) as pool:
+        return pool.map(abs, [-1, -2])
 
 
 @app.task
