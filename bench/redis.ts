@@ -3,12 +3,11 @@
 import { existsSync } from "node:fs";
 import path from "node:path";
 import { Option } from "commander";
-import { Redis } from "ioredis";
 import { integerParser } from "../src/cli/context.js";
 import { print } from "../src/cli/terminal/output.js";
 import { ExitError } from "../src/tooling/exit.js";
 import { packageRoot } from "../test/support/built-cli.js";
-import type { RedisServer } from "../test/support/redis-server.js";
+import { type RedisServer, usedBytes } from "../test/support/redis-server.js";
 import { Application, type Target } from "./cost/application.js";
 import { APPLICATION } from "./cost/cases.js";
 import { redisCounts } from "./cost/counts.js";
@@ -162,13 +161,4 @@ async function measureWaiting(
       await producer.stop();
     }
   }
-}
-
-/** Omits the buffers of clients and of the append-only file. */
-async function usedBytes({ url }: RedisServer): Promise<number> {
-  const redis = new Redis(url);
-  const info = await redis.info("memory").finally(() => redis.disconnect());
-  const field = (name: string): number =>
-    Number(new RegExp(`^${name}:(\\d+)`, "m").exec(info)?.[1]);
-  return field("used_memory") - field("mem_clients_normal") - field("mem_aof_buffer");
 }

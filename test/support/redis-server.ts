@@ -229,6 +229,22 @@ export class RedisServer {
   }
 }
 
+/**
+ * The memory in use, without the buffers of clients and of the append-only file. The clients' sizes
+ * come from `CLIENT LIST`, because `mem_clients_normal` lags by hundreds of kilobytes.
+ */
+export async function usedBytes({ url }: { readonly url: string }): Promise<number> {
+  const redis = new Redis(url);
+  const reading = redis.multi().info("memory").client("LIST").exec();
+  const replies = await reading.finally(() => redis.disconnect());
+  const [info = "", clients = ""] = replies?.map(([, reply]) => String(reply)) ?? [];
+  const field = (name: string): number =>
+    Number(new RegExp(`^${name}:(\\d+)`, "m").exec(info)?.[1]);
+  const sizes = [...clients.matchAll(/ tot-mem=(\d+)/g)].map(([, bytes]) => Number(bytes));
+  const clientBytes = sizes.reduce((sum, bytes) => sum + bytes);
+  return field("used_memory") - clientBytes - field("mem_aof_buffer");
+}
+
 /** The server to test with: TASKMESH_REDIS_SERVER, else the first of the known names on PATH. */
 export function redisBinary(): string {
   const configured = process.env["TASKMESH_REDIS_SERVER"];

@@ -1,9 +1,9 @@
 // Measures the memory that a waiting job takes in Redis.
 import { randomUUID } from "node:crypto";
 import { setDefaultBackendFactory } from "bullmq";
-import { Redis } from "ioredis";
 import { expect, onTestFinished, test } from "vitest";
 import { taskmeshBackend } from "../../../../src/sdk/bullmq/index.js";
+import { usedBytes } from "../../../support/redis-server.js";
 import { startMesh } from "../../../support/start-mesh.js";
 import { Application } from "./application.js";
 
@@ -11,21 +11,11 @@ import { Application } from "./application.js";
 const JOBS = 6_000;
 const BATCH = 500;
 
-/** Omits the buffers of clients and of the append-only file. */
-async function usedBytes(redis: Redis): Promise<number> {
-  const info = await redis.info("memory");
-  const field = (name: string): number =>
-    Number(new RegExp(`^${name}:(\\d+)`, "m").exec(info)?.[1]);
-  return field("used_memory") - field("mem_clients_normal") - field("mem_aof_buffer");
-}
-
 test("a small waiting job with a jobId takes at most 1,600 bytes", async () => {
   const mesh = await startMesh();
   setDefaultBackendFactory(taskmeshBackend({ nodes: [mesh.addressOf("n1")], timeoutMs: 60_000 }));
   const app = new Application("emails", { host: "127.0.0.1", port: 0 });
-  const redis = new Redis(mesh.redis.url);
   onTestFinished(async () => {
-    redis.disconnect();
     await app.close();
     setDefaultBackendFactory(undefined);
     await mesh.close();
@@ -36,7 +26,7 @@ test("a small waiting job with a jobId takes at most 1,600 bytes", async () => {
     for (let n = 0; n < batches; n += 1) await queue.addBulk(Array.from({ length: BATCH }, job));
     // A read waits until Redis has applied the additions.
     await queue.getWaitingCount();
-    return usedBytes(redis);
+    return usedBytes(mesh.redis);
   };
 
   // The first half loads the scripts, and the second shows what a job adds.
