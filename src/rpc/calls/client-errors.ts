@@ -7,7 +7,7 @@ import type { Task } from "../../contract/task-types/task.js";
 /** The remedy appended to each error code's message. Empty if the mesh's message is sufficient. */
 const REMEDIES = {
   invalid_field: "",
-  unknown_type: "start a worker that handles the type, or correct the name",
+  unknown_type: "",
   not_found: "check the id: finished tasks are removed after the retention period",
   gone: "",
   not_editable: "",

@@ -2,7 +2,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { PROBLEM_KINDS, type ProblemKind } from "../../../contract/resources/attention.js";
 import { recentRatesOf, recentRatesRequest } from "../../../contract/resources/statistics.js";
-import { FALLBACK_TYPE } from "../../../contract/worker-protocol.js";
 import type { GetAttentionResponse } from "../../../gen/mesh/v1/attention.js";
 import type { WorkerCoverage } from "../../../gen/mesh/v1/cluster_service.js";
 import type { Registry } from "../../../platform/discovery/registry.js";
@@ -91,7 +90,7 @@ export class Attention {
           ({ id, leftAtMs }) => leftAtMs > fromMs && this.#leader.workers.get(id) === undefined,
         )
         .reverse(),
-      types: withHistory ? this.#leader.types.names().filter((type) => type !== FALLBACK_TYPE) : [],
+      types: withHistory ? [...this.#leader.types.names()] : [],
     };
   }
 

@@ -4,6 +4,7 @@ import { notLeaderError } from "../../../contract/errors.js";
 import { DEFAULT_QUEUE, isExternalWorker } from "../../../contract/input/identifiers.js";
 import { VERSION_8 } from "../../../contract/input/mesh-versions.js";
 import { nearest } from "../../../contract/input/nearest.js";
+import { FALLBACK_TYPE } from "../../../contract/worker-protocol.js";
 import type { DeclaredType } from "../../../gen/mesh/v1/command.js";
 import type { WorkerHello } from "../../../gen/mesh/v1/worker_service.js";
 import { MAX_REMEMBERED_TYPES, TypeTable } from "../../state/type-table.js";
@@ -129,7 +130,8 @@ export class KnownTypes {
     const { workers, recorded, monotonicMs } = this.#parts;
     const nowMs = monotonicMs();
     if (this.#catalog === undefined || nowMs >= this.#catalog.expiresAtMs) {
-      const types = [...new Set([...workers.types(), ...(recorded?.names() ?? [])])].sort();
+      const declared = new Set([...workers.types(), ...(recorded?.names() ?? [])]);
+      const types = [...declared].filter((name) => name !== FALLBACK_TYPE).sort();
       const characters = types.reduce((sum, name) => sum + name.length, 0);
       this.#catalog = { types, characters, expiresAtMs: nowMs + 1_000, budget: SUGGESTION_BUDGET };
     }

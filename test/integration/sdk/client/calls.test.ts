@@ -236,9 +236,10 @@ describe("concurrent submissions", () => {
   });
 
   test("are rejected individually", async () => {
+    const message = 'no active worker handles type "emial"; did you mean "email"?';
     nodeAt(0).rejectionOfType.set("emial", {
       ...baseProblem,
-      ...{ code: "unknown_type", message: "no active worker handles emial", field: "type" },
+      ...{ code: "unknown_type", message, field: "type" },
     });
 
     const [good, bad] = await client.submitMany([
@@ -248,7 +249,7 @@ describe("concurrent submissions", () => {
 
     expect(good?.handle?.created).toBe(true);
     expect(bad?.error).toMatchObject({ name: "RefusedError", code: "unknown_type", field: "type" });
-    expect(bad?.error?.message).toContain("start a worker that handles the type");
+    expect(bad?.error?.message).toBe(message);
   });
 
   test("keep the outcomes that were known when their call timed out", async () => {

@@ -73,3 +73,12 @@ describe("a type that no node handles", () => {
     expect(call.outcomeSoFar()).toContain("is no longer the leader");
   });
 });
+
+test("a rejection neither lists nor suggests the fallback type", () => {
+  attach("*");
+  attach("mail");
+
+  expect(types.rejectionMessage("x")).toBe(
+    'no active worker handles type "x": known types: mail; start a worker for it first',
+  );
+});
