@@ -160,10 +160,17 @@ export function savedState(savedFile: string, self: HostPort): GroupState | unde
   return primary && { primary, epoch, peers: addresses("known-sentinel") };
 }
 
-/** The state with the latest failover. Among equals, the first that has met other Sentinels wins. */
+/**
+ * The state with the latest failover. Among equals, one that has met other Sentinels wins, then the one whose primary
+ * most of them have, and then the first.
+ */
 export function newestState<State extends GroupState>(states: readonly State[]): State | undefined {
   const hasPeers = ({ peers }: GroupState): number => Math.sign(peers.length);
-  return states.toSorted((a, b) => b.epoch - a.epoch || hasPeers(b) - hasPeers(a))[0];
+  const support = ({ epoch, primary }: GroupState): number =>
+    states.filter((one) => one.epoch === epoch && one.primary.host === primary.host).length;
+  return states.toSorted(
+    (a, b) => b.epoch - a.epoch || hasPeers(b) - hasPeers(a) || support(b) - support(a),
+  )[0];
 }
 
 /** The `user` line replaces what `requirepass` accepts, but a Sentinel still sends that password to its peers. */

@@ -142,7 +142,11 @@ export class GroupMaintenance {
     if (!view.isFailingOver) await this.#forgetDeparted(view);
   }
 
-  /** Sentinels meet through their primary, so those with different primaries would never find each other. */
+  /**
+   * Sentinels meet through their primary, so those with different primaries would never find each other. Those that
+   * have met follow a later failover, but never settle on one of two primaries of the same epoch. That tie arises if
+   * the others miss a requested failover, which needs no votes, and then hold their own.
+   */
   async #rejoin(): Promise<void> {
     const { member, logger } = this.#options;
     const view = this.#monitor.sentinel.value;
@@ -150,9 +154,12 @@ export class GroupMaintenance {
     const claimed = await claimedEpoch(member.dataDir);
     const hasClaim = claimed !== undefined && claimed > view.epoch;
     if (claimed !== undefined && !hasClaim) await dropClaim(member.dataDir);
-    if (!hasClaim && view.peers.length > 0 && !(await this.#hasNewerStranger(view))) return;
-    const { primary } = await member.currentState();
+    const isApart = hasClaim || view.peers.length === 0 || (await this.#hasNewerStranger(view));
+    // The majority turns the other primary of a tie into a replica, which then counts as down.
+    if (!isApart && !view.isPrimaryDown) return;
+    const { primary, epoch } = await member.currentState();
     if (!hasClaim && primary.host === view.primary.host) return;
+    if (!isApart && epoch !== view.epoch) return;
     logger.info(`joining the Sentinel group whose primary is on ${primary.host}`);
     await member.restartSentinel();
     // The Sentinels would take up to 30 s to do this, during which the mesh could use two primaries.

@@ -249,6 +249,13 @@ describe("a machine's Sentinel", () => {
     expect(newestState([{ ...state, epoch: 6 }, { ...state, peers: [] }, state])).toBe(state);
   });
 
+  test("follows the majority among primaries of one epoch, and otherwise the first", () => {
+    const other = { ...state, primary: { ...state.primary, host: "other" } };
+
+    expect(newestState([other, state, state])).toBe(state);
+    expect(newestState([other, state, { ...state, epoch: state.epoch - 1 }])).toBe(other);
+  });
+
   test("waits longer only while failovers follow each other closely", () => {
     const damping = new FailoverDamping();
     const epochsAtSeconds = [
