@@ -36,7 +36,7 @@ test("the caller's own timeout applies during the wait", async () => {
   await expect(hurried.submit("note", null, { idempotencyKey: "hurried" })).rejects.toMatchObject({
     name: "UnavailableError",
   });
-  await expect(hurried.queues.list()).rejects.toMatchObject({
+  await expect(hurried.list()[Symbol.asyncIterator]().next()).rejects.toMatchObject({
     code: expect.toBeOneOf(["redis_unavailable", "timed_out"]) as string,
   });
 
