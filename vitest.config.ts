@@ -45,6 +45,9 @@ const ALONE = [
   // Three whole machines need both cores, and would starve the mesh of another file.
   "test/e2e/deploy/servers/growth.test.ts",
   "test/e2e/deploy/servers/servers.test.ts",
+  "test/e2e/deploy/production/machines.test.ts",
+  "test/e2e/deploy/production/pods.test.ts",
+  "test/e2e/deploy/chart/pods.test.ts",
 ];
 
 export default defineConfig({

@@ -1,9 +1,10 @@
 // Runs a pod's container as a runtime would: with its own processes, host name and read-only root, as the pod's user.
 // The image is the installed package, this host's Node.js and its /usr.
-import { chmodSync, chownSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { chmodSync, chownSync, mkdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { shellQuote } from "../../../../src/contract/presentation.js";
 import { killQuietly } from "../../../../src/tooling/processes.js";
+import { waitFor } from "../../../support/wait-for.js";
 import type { Network } from "../network.js";
 
 const ENTRYPOINT = ["tini", "--", "taskmesh"];
@@ -89,8 +90,11 @@ export class Container {
   }
 
   /** Like `kubectl exec`. */
-  exec(command: readonly string[]): Promise<string> {
+  async exec(command: readonly string[]): Promise<string> {
     const { userId } = this.#spec;
+    // A pod without probes is ready before its start script has changed the root.
+    const hasOwnRoot = () => statSync(`/proc/${this.#firstPid()}/root`).dev !== statSync("/").dev;
+    await waitFor("the container has started", hasOwnRoot);
     return this.#network.exec(
       "nsenter",
       ...[`--target=${this.#firstPid()}`, "--net", "--mount", "--pid", "--uts"],

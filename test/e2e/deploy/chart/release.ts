@@ -132,7 +132,9 @@ export class Release {
       "REDISCLI_AUTH=$TASKMESH_REDIS_PASSWORD redis-cli -s /data/redis/control.sock role";
     const roles = await Promise.all(PODS.map((pod) => this.exec(pod, "sh", "-c", command)));
     const pod = PODS.find((_, at) => roles[at]?.startsWith("master")) ?? "";
-    await this.taskmesh(pod, "transfer", pod);
+    await this.taskmesh(pod, "transfer", pod).catch((error: unknown) => {
+      if (!String(error).includes("is already the leader")) throw error;
+    });
     return pod;
   }
 
