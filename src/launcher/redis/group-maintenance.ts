@@ -145,7 +145,7 @@ export class GroupMaintenance {
   /**
    * Sentinels meet through their primary, so those with different primaries would never find each other. Those that
    * have met follow a later failover, but never settle on one of two primaries of the same epoch. That tie arises if
-   * the others miss a requested failover, which needs no votes, and then hold their own.
+   * the others miss a requested failover, which needs no votes, and then elect a different primary.
    */
   async #rejoin(): Promise<void> {
     const { member, logger } = this.#options;
