@@ -1,6 +1,7 @@
 // Reads the stored parts of tasks by ID: states, definitions with their data, and whole tasks.
 import { frameworkOf, JOB_VARIABLES, jobOf, nameInEnvelopeStart } from "../../contract/jobs.js";
 import {
+  AttemptOutcome,
   OnDependencyFailure,
   TaskStatus,
   type Task,
@@ -230,7 +231,7 @@ export class TaskStore extends Keyspace {
       if (definition.data === "") return [];
       const result = state.result.kind === "inline" ? state.result.text : results.get(id);
       const view = taskView(state, definition, result || undefined);
-      return { ...view, ...progressOf(progressById.get(id), state.fence) };
+      return { ...view, ...progressOf(progressById.get(id), state) };
     });
     return this.#present(views, detail, omitted);
   }
@@ -327,12 +328,18 @@ function withoutStacks(task: Task): Task {
 
 const STORED_PROGRESS = /^(\d+) ([^ ]*)(?: (.+))?$/s;
 
-/** Empty if the stored progress is that of an earlier attempt. */
+/** Empty if the stored progress is that of another attempt, unless only suspensions separate the two. */
 function progressOf(
   stored: string | undefined,
-  fence: number,
+  { fence, history }: RunState,
 ): Pick<Task, "progress" | "progressData"> {
   const [, storedFence, percent, data] = STORED_PROGRESS.exec(stored ?? "") ?? [];
-  if (Number(storedFence) !== fence) return {};
+  if (storedFence === undefined) return {};
+  // The stored fence is the higher one until Redis applies its assignment.
+  const [from, to] = [Math.min(Number(storedFence), fence), Math.max(Number(storedFence), fence)];
+  const ended = history.filter((attempt) => attempt.fence >= from && attempt.fence < to);
+  const isResumed =
+    ended.length > 0 && ended.every(({ outcome }) => outcome === AttemptOutcome.SUSPENDED);
+  if (from !== to && !isResumed) return {};
   return { progress: percent === "" ? undefined : Number(percent), progressData: data };
 }

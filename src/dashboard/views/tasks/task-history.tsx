@@ -82,21 +82,22 @@ function finalEntry(
   { waitingSinceMs, nowMs }: { readonly waitingSinceMs: number; readonly nowMs: number },
 ): HistoryEntry {
   const { status, startedAt, finishedAt } = task;
+  const progress = task.progress === null ? "" : `${formatNumber(task.progress)}% done`;
   if (status === "running") {
     const startMs = Date.parse(startedAt ?? task.createdAt);
-    const progress = task.progress === null ? "" : `, ${formatNumber(task.progress)}% done`;
     return {
       state: status,
       title: attemptTitle(task, task.attempts, task.fence),
       atMs: startMs,
       precedingWait: waitText(startMs - waitingSinceMs),
-      summary: `running for ${formatSpan(nowMs - startMs)}${progress}`,
+      summary: `running for ${formatSpan(nowMs - startMs)}${progress && `, ${progress}`}`,
       attempt: { workerId: task.workerId, fence: task.fence, stack: null, error: null },
     };
   }
   if (finishedAt === null) {
     const title = `Waiting for ${formatSpan(nowMs - waitingSinceMs)}`;
-    return { state: status, title, atMs: waitingSinceMs, precedingWait: null, summary: "" };
+    const summary = task.history.at(-1)?.outcome === "suspended" ? progress : "";
+    return { state: status, title, atMs: waitingSinceMs, precedingWait: null, summary };
   }
   const endMs = Date.parse(finishedAt);
   const title = { completed: "Completed", dead: "Dead", cancelled: "Cancelled" }[status as string];

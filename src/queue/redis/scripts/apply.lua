@@ -24,6 +24,7 @@ open_dump() -- before-images.lua defines its functions only during a dump
 --- @uses task-refs.lua: refs
 --- @uses working-set.lua: load
 --- @include "dependencies.lua"
+--- @include "stored-progress.lua"
 
 local entries = ARGV[4] ~= "" and cmsgpack.unpack(ARGV[4]) or {}
 

@@ -1,11 +1,13 @@
-// Tests progress, which is stored outside the log and only for the task's current fence.
+// Tests progress, which is stored outside the log.
 import type { Redis } from "ioredis";
-import { describe, expect, it } from "vitest";
+import { beforeEach, describe, expect, it } from "vitest";
+import { AttemptOutcome } from "../../../../src/gen/mesh/v1/task.js";
 import { ProgressWriter } from "../../../../src/queue/redis/apply/background-writes.js";
 import { waitFor } from "../../../support/wait-for.js";
 import {
   type AppliedLog,
   assign,
+  cancel,
   dead,
   drop,
   finish,
@@ -82,5 +84,54 @@ describe("progress", () => {
     await log.append(finish(dead("a", 4)));
     await log.append(drop("a"));
     expect(await redis.exists(log.keys.progress("a"))).toBe(0);
+  });
+});
+
+describe("progress of a task that is suspended", () => {
+  const shown = async (): Promise<unknown> => (await taskOf(log, "a")).progress;
+
+  async function endRun(reason = AttemptOutcome.SUSPENDED): Promise<void> {
+    const { fence } = await taskOf(log, "a");
+    const waits = { sleeps: [], events: [], children: false, snoozeMs: 0 };
+    const suspension = reason === AttemptOutcome.SUSPENDED ? waits : undefined;
+    const releases = [{ taskId: "a", fence, reason, cause: "", runAtMs: 0, suspension }];
+    await log.append({ $case: "release", value: { releases } });
+  }
+
+  beforeEach(async () => {
+    await log.append([submit("a", "mark"), assign(["a", "mark"])]);
+    await writeProgress(["a", 1, 41]);
+  });
+
+  it.each([
+    ["outlasts more suspensions than the history holds", AttemptOutcome.SUSPENDED, 41],
+    ["does not return once a lost attempt has left the history", AttemptOutcome.LOST, undefined],
+  ])("%s", async (_, firstEnd, expected) => {
+    await endRun(firstEnd);
+    for (let run = 0; run < 25; run += 1) {
+      await log.append(assign(["a"]));
+      expect(await shown()).toBe(expected);
+      await endRun();
+      expect(await shown()).toBe(expected);
+    }
+  });
+
+  it("is reset by a retry", async () => {
+    await endRun();
+    for (const command of [cancel("a"), retry("a"), assign(["a"])]) await log.append(command);
+
+    expect(await shown()).toBeUndefined();
+  });
+
+  it("takes values that arrive late or early, in the order of their runs", async () => {
+    await endRun();
+    await log.append(assign(["a"]));
+    await writeProgress(["a", 1, 42]);
+    expect(await shown()).toBe(42);
+
+    await endRun();
+    await writeProgress(["a", log.lastIndex + 1, 50]);
+    await writeProgress(["a", 1, 43]);
+    expect(await shown()).toBe(50);
   });
 });

@@ -9,7 +9,8 @@ local function truncate_utf8(text, max)
   return string.sub(text, 1, max)
 end
 
--- Records how the running attempt ended, the entry that ended it and, for a failure, its stack.
+-- Records how the running attempt ended, the entry that ended it and, for a failure, its stack. Returns the
+-- attempt before it, if any.
 local record_attempt
 do
   local MAX_ATTEMPTS = 20
@@ -48,5 +49,6 @@ do
     }
     state[HISTORY] = cmsgpack.pack(history)
     state.ended = { state[ATTEMPTS], outcome, message } -- for watchers, see events.lua
+    return history[#history - 1]
   end
 end

@@ -10,6 +10,7 @@
 --- @uses options.lua: family_of, options_of, remove_from_wait_indexes, rollback_phase, set_family, set_options
 --- @uses options.lua: shared_options
 --- @uses state.lua: queue_of
+--- @uses stored-progress.lua: forget_progress
 --- @defines key_conflict, key_holder, revive
 
 -- Clears a retried task's deadline and waits, and reacquires its unique or debounce key.
@@ -66,6 +67,7 @@ local function revive(entry, id, state)
   if state[RESULT] == STORED_SEPARATELY then redis.call("DEL", KEY.RESULT_OF .. id) end
   if state[OPTIONS] ~= "" then reset_options(id, state) end
   rejoin_family(entry, id, state)
+  forget_progress(id, state[FENCE])
   state[STATUS], state[ATTEMPTS], state[ERROR], state[RESULT] = PENDING, 0, "", ""
   state[LOSSES], state[LAPSES], state[RUN_AT], state[FINISHED_AT] = 0, 0, entry[ENTRY.AT_MS], 0
   if rollback_phase(state) == ROLLBACK_PHASE.FINISHED then rollbacks.declare(entry, id, true) end

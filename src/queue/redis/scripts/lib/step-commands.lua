@@ -8,6 +8,7 @@
 --- @uses outcome.lua: mark_changed, report, resume
 --- @uses state.lua: has_fence
 --- @uses steps.lua: steps
+--- @uses stored-progress.lua: forget_progress
 --- @uses working-set.lua: tasks
 
 local LIMITS = USAGE {
@@ -152,7 +153,11 @@ end
 local function suspend_one(entry, id, fence, snooze_ms, for_children, sleeps, events, resets_attempts, is_rolled_back)
   local state = tasks[id]
   if not has_fence(state, fence) then return report(entry, OUTCOME.STALE, id) end
-  record_attempt(state, entry[ENTRY.AT_MS], ATTEMPT_OUTCOME.SUSPENDED, "", entry[ENTRY.INDEX])
+  local previous = record_attempt(state, entry[ENTRY.AT_MS], ATTEMPT_OUTCOME.SUSPENDED, "", entry[ENTRY.INDEX])
+  -- Further suspensions push a failed attempt out of the history.
+  if previous and previous[ATTEMPT.OUTCOME] ~= ATTEMPT_OUTCOME.SUSPENDED then
+    forget_progress(id, previous[ATTEMPT.FENCE])
+  end
   if is_rolled_back and rollback_phase(state) == ROLLBACK_PHASE.ACTIVE then
     return terminate(entry, id, rollbacks.finish(entry, id))
   end
