@@ -79,7 +79,11 @@ export function submissionsLeader(
       accepts: (type) => type !== "refused",
       rejectionMessage: (type) => `no active worker handles type "${type}"`,
     },
-    speculativeState: { isInMemory: () => false },
+    speculativeState: {
+      isInMemory: () => false,
+      claimedAt: () => undefined,
+      isEnding: () => false,
+    },
     progress: {
       caughtUp: () => Promise.resolve(),
       reached: () => Promise.resolve(true),

@@ -154,6 +154,7 @@ export function submitRequest(options: SharedOptions, resolved: Resolved): Submi
       : OnDependencyFailure.UNSPECIFIED,
     parent: "",
     parentFence: undefined,
+    requiresParentAttempt: undefined,
     writer: undefined,
     detached: undefined,
     within: undefined,

@@ -70,11 +70,13 @@ export class AtomicBatches {
 
   /**
    * @param items the validated items of the request
+   * @param guard see `WholeSubmit`
    * @throws QueueError naming the item if one is rejected, "overloaded", "not_leader", "outcome_unknown"
    */
   async submit(
     request: SubmitTasksRequest,
     items: readonly TaskDefinition[],
+    guard?: WholeSubmit["guard"],
   ): Promise<SubmitTaskResult[]> {
     const { deduplicator, definitions, proposer, now } = this.#parts;
     await deduplicator.waitForRedis(items, request.resend);
@@ -84,7 +86,7 @@ export class AtomicBatches {
       const watch = keys.length === 0 ? undefined : new ConflictWatch(keys);
       if (watch !== undefined) this.#watches.add(watch);
       try {
-        const results = await this.#attempt(request, items, watch);
+        const results = await this.#attempt(request, items, watch, guard);
         if (results !== undefined) return results;
       } catch (error) {
         if (error instanceof QueueError && error.code === "redis_unavailable") {
@@ -106,6 +108,7 @@ export class AtomicBatches {
     request: SubmitTasksRequest,
     items: readonly TaskDefinition[],
     watch: ConflictWatch | undefined,
+    guard: WholeSubmit["guard"],
   ): Promise<SubmitTaskResult[] | undefined> {
     const { deduplicator, proposer, progress, propose } = this.#parts;
     const { lastExpiry } = proposer;
@@ -138,6 +141,7 @@ export class AtomicBatches {
     if (dependencies.length > 0 && lastExpiry !== proposer.lastExpiry) return undefined;
     const commit = await propose([...tasks, ...keyRecords], {
       check: watch && (() => watch.check(dependencies)),
+      guard,
     });
     return this.#respond(request, matches, tasks, existing, commit);
   }

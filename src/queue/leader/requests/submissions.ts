@@ -40,6 +40,12 @@ import {
   readGroups,
 } from "./deduplicator.js";
 import type { KnownTypes } from "./known-types.js";
+import {
+  attemptGuard,
+  ChildWithdrawn,
+  endedAttemptError,
+  type ParentAttemptParts,
+} from "./parent-attempts.js";
 import type { WholeSubmit } from "../scheduler/outgoing-commands.js";
 import {
   SimilarTasks,
@@ -52,6 +58,8 @@ import { isRollback } from "../../state/assignment-rules.js";
 
 export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesParts {
   readonly reader: DeduplicatorParts["reader"];
+  readonly speculativeState: DeduplicatorParts["speculativeState"] &
+    ParentAttemptParts["speculativeState"];
   readonly admission: Pick<Admission, "admitWrite">;
   /** Default: Redis is never full. */
   readonly reserve?: Pick<Reserve, "admit" | "isNeededFor">;
@@ -72,6 +80,7 @@ interface Item {
   readonly position: number;
   definition: TaskDefinition;
   existing: ExistingTask | undefined;
+  readonly guard?: WholeSubmit["guard"];
 }
 
 /** The items of a request from position `from` up to, but not including, `to`. */
@@ -195,7 +204,16 @@ export class Submissions {
           throw itemError(position, error);
         }
       });
-      return await this.atomicBatches.submit(request, definitions);
+      return await this.atomicBatches.submit(
+        request,
+        definitions,
+        attemptGuard(this.#parts, items),
+      );
+    } catch (error) {
+      if (!(error instanceof ChildWithdrawn)) throw error;
+      const errors = items.map((item) => endedAttemptError(this.#parts, item));
+      const position = errors.findIndex((one) => one !== undefined);
+      throw position < 0 ? error : itemError(position, errors[position]);
     } finally {
       release?.();
     }
@@ -265,7 +283,11 @@ export class Submissions {
     request.items.slice(from, to).forEach((submitted, index) => {
       const position = from + index;
       try {
-        items.push({ position, definition: this.#define(submitted, nowMs), existing: undefined });
+        const definition = this.#define(submitted, nowMs);
+        const guard = submitted.requiresParentAttempt
+          ? attemptGuard(this.#parts, [submitted])
+          : undefined;
+        items.push({ position, definition, existing: undefined, guard });
       } catch (error) {
         results[position] = this.#parts.toRejection(error);
       }
@@ -346,7 +368,9 @@ export class Submissions {
       item.existing = deduplicator.find(definition, lookup);
       const rejection =
         item.existing === undefined
-          ? (this.#lookupRejectionOf(item, lookup, call) ?? this.#memoryRejectionOf(item, call))
+          ? (endedAttemptError(this.#parts, call.request.items[item.position]) ??
+            this.#lookupRejectionOf(item, lookup, call) ??
+            this.#memoryRejectionOf(item, call))
           : undefined;
       if (item.existing?.isKeyHolder === true && definition.idempotencyKey !== "" && recordsKeys) {
         item.definition = keyRecordOf(definition, item.existing.id);
@@ -385,7 +409,7 @@ export class Submissions {
     items: readonly Omit<Item, "position">[],
     whole?: WholeSubmit,
   ): { readonly proposed: Promise<CommitResult> } {
-    const newTasks: TaskDefinition[] = [];
+    const newItems: Omit<Item, "position">[] = [];
     let settle: (outcome: Promise<CommitResult>) => void = () => undefined;
     const committed = new Promise<CommitResult>((resolve) => (settle = resolve));
     // Avoid an unhandled rejection if no duplicate waits for this promise.
@@ -394,30 +418,36 @@ export class Submissions {
       const { definition } = item;
       item.existing ??= this.#deduplicator.findInFlight(definition);
       if (item.existing !== undefined) continue;
-      newTasks.push(definition);
+      newItems.push(item);
       this.#deduplicator.register(definition, committed);
     }
-    const proposed = this.#propose(newTasks, whole).finally(() => {
-      for (const definition of newTasks) this.#deduplicator.unregister(definition);
+    const proposed = this.#propose(newItems, whole).finally(() => {
+      for (const { definition } of newItems) this.#deduplicator.unregister(definition);
     });
     settle(proposed);
     return { proposed };
   }
 
-  async #propose(tasks: readonly TaskDefinition[], whole?: WholeSubmit): Promise<CommitResult> {
-    if (tasks.length === 0) return { index: 0, resolvedIds: new Map() };
+  async #propose(
+    items: readonly Omit<Item, "position">[],
+    whole?: WholeSubmit,
+  ): Promise<CommitResult> {
+    const resolvedIds = new Map<string, string | QueueError>();
+    if (items.length === 0) return { index: 0, resolvedIds };
     const { proposer, verdicts, reader } = this.#parts;
-    const committed = proposer.submit(tasks, whole);
+    const tasks = items.map(({ definition }) => definition);
+    const committed = items.some(({ guard }) => guard !== undefined)
+      ? this.#submitGuarded(items, resolvedIds)
+      : proposer.submit(tasks, whole);
     // Whether a submission with a unique or debounce key created a task is known only after Redis has applied it.
     const keyed = tasks.filter(mayMatchExisting);
-    if (keyed.length === 0) return { index: await committed, resolvedIds: new Map() };
+    if (keyed.length === 0) return { index: await committed, resolvedIds };
     const { index, isApplied, outcomes } = await verdicts.of(committed);
     const existingIds = new Map(
       outcomes.flatMap(({ duplicates }) => duplicates.map((one) => [one.id, one.existingId])),
     );
-    const resolvedIds = new Map<string, string | QueueError>();
     const unreported: TaskDefinition[] = [];
-    for (const task of keyed) {
+    for (const task of keyed.filter(({ id }) => !resolvedIds.has(id))) {
       const resolvedId = existingIds.get(task.id) ?? (isApplied ? undefined : outcomeUnknown());
       if (resolvedId === undefined) unreported.push(task);
       else resolvedIds.set(task.id, resolvedId);
@@ -434,6 +464,22 @@ export class Submissions {
       await Promise.all(reads);
     }
     return { index, resolvedIds };
+  }
+
+  /** Submits each task separately, so that a guard withdraws only its own. They still share entries. */
+  async #submitGuarded(
+    items: readonly Omit<Item, "position">[],
+    resolvedIds: Map<string, string | QueueError>,
+  ): Promise<number> {
+    const indexes = items.map(({ definition, guard }) =>
+      this.#parts.proposer.submit([definition], { guard }).catch((error: unknown) => {
+        // "not_leader" would claim that none of the tasks was committed.
+        if (!(error instanceof ChildWithdrawn)) throw leadershipLostError();
+        resolvedIds.set(definition.id, error);
+        return 0;
+      }),
+    );
+    return Math.max(...(await Promise.all(indexes)));
   }
 
   /** Reads from Redis the ID of the task that a duplicate at `index` resolved to. Redis must have applied that entry. */

@@ -62,6 +62,8 @@ export interface WholeSubmit {
    * error, they are withdrawn and the submission rejects with it.
    */
   readonly check?: (() => Error | undefined) | undefined;
+  /** Like `check`, for a condition that other submissions cannot change, so that they may precede the tasks. */
+  readonly guard?: (() => Error | undefined) | undefined;
 }
 
 export class OutgoingCommands {
@@ -359,7 +361,7 @@ class WaitingItems<Item> {
         if (maxCount === 0 || (mustBeFirst && items.length > 0)) break;
         const length = value.reduce((sum, item) => sum + lengthOf(item), 0);
         if (totalLength + length > maxLength && items.length > 0) break;
-        const error = whole.check?.();
+        const error = whole.guard?.() ?? whole.check?.();
         if (error === undefined) {
           for (const item of value) items.push(item);
           totalLength += length;

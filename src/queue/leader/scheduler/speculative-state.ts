@@ -121,6 +121,13 @@ export class SpeculativeState {
     );
   }
 
+  /** Whether a command that is not committed yet may end the attempt. */
+  isEnding(id: string, fence: number): boolean {
+    const running = this.#parts.table.get(id);
+    if (running?.fence === fence && this.#endingTaskIds.has(id)) return true;
+    return (this.#proposedCancels.get(id)?.index ?? 0) > fence && !isRollback(running);
+  }
+
   /**
    * Records a proposed finish. Returns false if the fence is stale or the attempt's end is already proposed.
    */

@@ -180,6 +180,11 @@ export class Model {
       });
       if (typeof outcome === "string") matches.set(id, outcome);
       else check(!isKnown, "duplicate", `a resend creates ${id} again`);
+      const { requiredFence } = definition.metadata;
+      if (requiredFence === undefined) continue;
+      const parent = this.tasks.byId.get(definition.parent);
+      const isRunning = parent?.status === "running" && parent.fence === Number(requiredFence);
+      check(isRunning, "response", `${id} is submitted after the attempt that it requires`);
     }
   }
 

@@ -79,7 +79,11 @@ export const runSaga: Handler = async (world, attempt, random) => {
   if (random.chance(0.3)) return suspended({ snoozeMs: 300, resetsAttempts: true });
   if (task.parent !== undefined || random.chance(0.5)) return runNativeTask(world, attempt, random);
   const child = () => submission(random, { parent: task.id, parentFence: fence, metadata });
-  const awaited = child();
+  const awaited = {
+    ...child(),
+    requiresParentAttempt: true,
+    metadata: { ...metadata, requiredFence: String(fence) },
+  };
   await world.client.submit([awaited, child()]);
   return suspended({ children: true, events: [`taskmesh:child:${awaited.id}`] });
 };

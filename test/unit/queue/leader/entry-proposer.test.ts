@@ -3,6 +3,11 @@
 import { describe, expect, test } from "vitest";
 import type { CommandBatch, Release } from "../../../../src/gen/mesh/v1/command.js";
 import { AttemptOutcome } from "../../../../src/gen/mesh/v1/task.js";
+import { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service.js";
+import {
+  attemptGuard,
+  ChildWithdrawn,
+} from "../../../../src/queue/leader/requests/parent-attempts.js";
 import { stepsOf } from "../../../../src/queue/state/operation-steps.js";
 import { AssignmentTable } from "../../../../src/queue/state/assignment-table.js";
 import { leastLoadedPolicy } from "../../../../src/queue/balancing/policies.js";
@@ -74,7 +79,7 @@ function createProposer() {
     return entry.batch.commands.map(({ kind }) => kind?.$case);
   };
   const running = (nodeId: string) => workers.get(nodeId)?.running;
-  return { proposer, table, workers, log, lost, attach, commit, running };
+  return { proposer, table, workers, log, lost, attach, commit, running, speculativeState };
 }
 
 /** Creates a proposer with the first attempt of task "a" running on "n1". */
@@ -96,6 +101,34 @@ const completed = (taskId: string, fence: number) => ({
 });
 
 describe("the proposer", () => {
+  test.each([0, 1])(
+    "withdraws a child that its parent's cancellation overtakes, at applied index %i",
+    async (applied) => {
+      const harness = createProposer();
+      const { proposer, commit } = harness;
+      harness.attach("n1");
+      void proposer.submit([taskDefinition("a")]);
+      await turns();
+      if (applied === 1) await commit();
+      const item = {
+        ...SubmitTaskRequest.decode(new Uint8Array()),
+        parent: "a",
+        parentFence: 1,
+        requiresParentAttempt: true,
+      };
+      const guard = attemptGuard({ ...harness, committedLog: { appliedIndex: () => applied } }, [
+        item,
+      ]);
+      expect(guard?.()).toBeUndefined();
+
+      void proposer.submit(Array.from({ length: 2_000 }, (_, n) => taskDefinition(`filler ${n}`)));
+      const child = proposer.submit([taskDefinition("child")], { guard });
+      void proposer.operate(cancellation("a"));
+
+      await expect(child).rejects.toThrow(ChildWithdrawn);
+    },
+  );
+
   test("gives a large result an entry of its own, and proposes no other until it commits", async () => {
     const { proposer, commit, log } = await createProposerWithRunningTask();
     const value = JSON.stringify("x".repeat(5_000_000));
