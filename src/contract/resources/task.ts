@@ -233,7 +233,7 @@ const JOB = table<Job, "exhausted">()({
   data: payload.describe("Without the envelope. For Celery: `args` and `kwargs`."),
 });
 
-export const TASK = table<Task, "unopened">()({
+export const TASK = table<Task, "unopened" | "hasUndos">()({
   id: taskId,
   type: text.example("process"),
   data: payload.example("Hello World"),

@@ -39,6 +39,7 @@ export function assembleTask(definition: TaskDefinition, state: TaskState): Task
     history: state.history,
     suspension: state.suspension,
     rollback: state.rollback,
+    hasUndos: state.hasUndos,
     backoff: definition.backoff,
     timeoutMs: definition.timeoutMs,
     requires: definition.requires,

@@ -144,6 +144,12 @@ export class EntryChecker {
     };
     const { result, listing } = state;
     compare("status", TaskStatus[state.status].toLowerCase(), task.status);
+    if (!task.isFinished)
+      compare(
+        "undos",
+        state.options.hasUndos === true,
+        task.steps.hasUndos && !task.steps.isRollingBack,
+      );
     compare("attempt count", state.attempts, task.attempts);
     compare("priority", state.priority, task.priority);
     compare("data", state.data || this.#texts.get(KEYS.data(id)), task.data);

@@ -253,6 +253,8 @@ export interface TaskOptions {
   /** Whether the task runs in its parent's place in an ordered key while the parent waits. */
   readonly sharesTurn?: boolean;
   readonly rollback?: Rollback | undefined;
+  /** A step has an undo, and no rollback has started. */
+  readonly hasUndos?: true | undefined;
 }
 
 /** A rollback that has started. See `TaskRollback`. */
@@ -384,13 +386,17 @@ export function decodeOptions(bytes: Buffer): TaskOptions {
     keepsKey: family[FAMILY.KEY_HOLD] === KEY_HOLD.KEEPS,
     sharesTurn: family[FAMILY.INHERITS_POSITION] === 1,
     rollback: rollbackOf(fields[OPTION.ROLLBACK]),
+    hasUndos: isDeclared(fields[OPTION.ROLLBACK]) || undefined,
   };
 }
 
+function isDeclared(rollback: Packed = false): boolean {
+  return rollback !== false && asArray(rollback)[ROLLBACK.PHASE] === ROLLBACK_PHASE.DECLARED;
+}
+
 function rollbackOf(stored: Packed = false): Rollback | undefined {
-  if (stored === false) return undefined;
+  if (stored === false || isDeclared(stored)) return undefined;
   const fields = asArray(stored);
-  if (fields[ROLLBACK.PHASE] === ROLLBACK_PHASE.DECLARED) return undefined;
   return {
     isActive: fields[ROLLBACK.PHASE] === ROLLBACK_PHASE.ACTIVE,
     status: storedStatus(asNumber(fields[ROLLBACK.STATUS])),

@@ -37,6 +37,7 @@ export function taskView(
         : state.suspension,
     children: state.options.children,
     rollback: rollbackOf(state),
+    hasUndos: state.options.hasUndos,
     externalId: state.listing?.externalId,
     deadlineAtMs: state.options.deadlineAtMs === 0 ? undefined : state.options.deadlineAtMs,
     waitsFor: state.status === TaskStatus.SCHEDULED ? [...state.options.waitsFor] : [],

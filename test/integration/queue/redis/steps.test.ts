@@ -546,6 +546,31 @@ describe("version 7", () => {
     expect(await audit()).toEqual([]);
   });
 
+  test.each([
+    [7, []],
+    [8, ["taskmesh:invoked:c"]],
+  ])("a rollback of version %i marks the awaited children %j", async (version, added) => {
+    log.version = version;
+    await charge();
+    await log.append([
+      submit(childOf("a", "b"), childOf("a", "c")),
+      record(marker("invoked:b")),
+      suspend({ children: true, events: ["paid", "taskmesh:child:b", "taskmesh:child:c"] }),
+    ]);
+    expect((await taskOf(log, "a")).hasUndos).toBe(true);
+    expect((await taskOf(log, "b")).hasUndos).toBeUndefined();
+
+    await log.append(cancel("a"));
+
+    expect((await names()).slice(4)).toEqual([
+      "taskmesh:invoked:b",
+      ...added,
+      "taskmesh:rollback:3",
+    ]);
+    expect((await taskOf(log, "a")).hasUndos).toBeUndefined();
+    expect(await audit()).toEqual([]);
+  });
+
   test("an entry of version 6 declares no undo", async () => {
     log.version = 6;
     await charge();

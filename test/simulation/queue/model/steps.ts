@@ -43,8 +43,8 @@ export class Steps {
   }
 
   /** Records a marker of the mesh. */
-  mark(kind: string, index: number): void {
-    const name = `taskmesh:${kind}:${index}`;
+  mark(kind: string, index: number, subject = String(index)): void {
+    const name = `taskmesh:${kind}:${subject}`;
     this.record({ taskId: "", fence: index, kind: StepKind.RUN, name, value: "" }, 0);
   }
 

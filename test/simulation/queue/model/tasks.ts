@@ -180,6 +180,10 @@ export class Tasks {
     }
     task.beforeRollback = { status, attempts, error };
     Object.assign(task, { attempts: 0, deadlineAtMs: Infinity, waitsFor: [] });
+    for (const event of task.suspension?.events ?? []) {
+      const [, childId] = event.split("taskmesh:child:");
+      if (childId !== undefined) steps.mark("invoked", this.index, childId);
+    }
     steps.mark("rollback", this.index);
     this.schedule(task, this.nowMs);
   }

@@ -113,9 +113,9 @@ function steps.append(id, usage, record)
 end
 
 -- Appends a marker of the mesh, which no limit applies to. Its newer fence keeps a worker from continuing a suspended
--- run that it has in memory.
-function steps.append_marker(entry, id, kind)
-  local name = string.format("taskmesh:%s:%.0f", kind, entry[ENTRY.INDEX])
+-- run that it has in memory. The default subject is the entry's index.
+function steps.append_marker(entry, id, kind, subject)
+  local name = "taskmesh:" .. kind .. ":" .. (subject or string.format("%.0f", entry[ENTRY.INDEX]))
   if steps.position(id, STEP_KIND.RUN, name) then return end
   local usage, record = steps.usage(id), steps.new_marker(entry, name)
   steps.charge(usage, record)
