@@ -1,4 +1,4 @@
-// The signs of a wrong replay that SDKs store as markers, and that operators see as `unsafe-replay`.
+// The signs of a wrong replay or rollback that SDKs store as markers, and that operators see as `unsafe-replay`.
 import type { ReplayNotice } from "../gen/mesh/v1/steps.js";
 import { RESERVED_STEP_PREFIX } from "./input/request-limits.js";
 
@@ -13,6 +13,10 @@ const MESSAGES = {
     `A later run continued without step ${step}, which may have been a compensation. Check the task's effects, and move all I/O into steps.`,
   "kept-result": (name: string): string =>
     `A retry after a rollback kept ${name}, although an earlier step now has another result. Check whether the kept steps and children used the undone one, and give such steps an undo.`,
+  "undone-result": (step: string): string =>
+    `Step ${step} returned the same result that a rollback had undone, so its effect may not have happened again. Check the effect, and use the idempotency key that the SDK gives the step.`,
+  "unstopped-child": (type: string): string =>
+    `An invoked child of type ${type} was running or had completed when its parent rolled back, and nothing undid it. Check its effect, and give the invoke an undo.`,
 };
 const NOTICE_MARKER = new RegExp(`^${RESERVED_STEP_PREFIX}notice:([^:]+):(.*)$`, "s");
 

@@ -15,6 +15,8 @@ import { asUnavailable } from "../reads/task-reads.js";
 import type { TaskChanges, TaskChangesOptions } from "./task-changes.js";
 import { notUpgraded, VERSION_7 } from "../../contract/input/mesh-versions.js";
 import { deadDescendants } from "../reads/dead-children.js";
+import { readRecords } from "../reads/step-listing.js";
+import { undoneChildrenOf } from "../../queue/state/step-markers.js";
 import { submissionIndex } from "../../queue/state/committed-entry.js";
 
 const TASKS_PER_ENTRY = SEARCH_LIMITS.ids;
@@ -238,7 +240,7 @@ export class FamilyChanges {
     while (parents.length > 0) {
       const cancelled: string[] = [];
       const next: Parent[] = [];
-      for await (const page of this.#childPages(parents, queues)) {
+      for await (const page of this.#restorableChildPages(parents, queues)) {
         next.push(...parentsAmong(page));
         for (const [child, { status, options }] of page) {
           if (options.closedBy === undefined) intact.push(child);
@@ -253,6 +255,19 @@ export class FamilyChanges {
       parents = next;
     }
     return { ids: generations.toReversed().flat(), intact, isSettled };
+  }
+
+  /** Omits the children that a rollback has dealt with. They would run before the undone steps that precede them. */
+  async *#restorableChildPages(
+    parents: readonly Parent[],
+    queues: readonly string[] | undefined,
+  ): AsyncIterable<[string, RunState][]> {
+    const { reader } = this.#options;
+    for (const parent of parents) {
+      const isUndone = undoneChildrenOf(await this.#read(() => readRecords(reader, parent.id)));
+      for await (const page of this.#childPages([parent], queues))
+        yield page.filter(([, child]) => !isUndone(definitionOf(child)));
+    }
   }
 
   /** The tasks that a retry would run forward. Of several with one unique key, only the first can be retried. */

@@ -57,8 +57,12 @@ export async function readFinalErrors(
   reader: Pick<TaskReader, "getSteps">,
   id: string,
 ): Promise<ReadonlyMap<string, FinalError>> {
-  const read: ReadPage = async (cursor) => (await reader.getSteps(id, cursor))?.page ?? NO_STEPS;
-  return finalErrorsOf(await readOutline(read));
+  return finalErrorsOf(await readRecords(reader, id));
+}
+
+/** A task's steps and markers, without their results. @throws RedisUnavailable */
+export function readRecords(reader: Pick<TaskReader, "getSteps">, id: string): Promise<Step[]> {
+  return readOutline(async (cursor) => (await reader.getSteps(id, cursor))?.page ?? NO_STEPS);
 }
 
 /** A marker can affect any page, so this reads them all. It keeps only the values of unused markers. */

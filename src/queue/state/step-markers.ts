@@ -1,5 +1,5 @@
 // The reserved step names that the mesh interprets, and what they show about a workflow's errors.
-import { markedName } from "../../contract/marker-names.js";
+import { childStepOf, markedName } from "../../contract/marker-names.js";
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { type Step, StepKind } from "../../gen/mesh/v1/steps.js";
 
@@ -64,6 +64,19 @@ function enterPhase(phase: string, markers: Set<string>): void {
   if (phase.startsWith(MARKER.rolledBack)) markers.add("replaced");
   else if (markers.has("replaced") && (phase.startsWith(MARKER.rerun) || !markers.has("handled")))
     markers.delete("ended");
+}
+
+/** Tests whether a rollback has stopped or undone an invoked child. Only the handler may start it again. */
+export function undoneChildrenOf(
+  records: readonly StepName[],
+): (child: { readonly type: string; readonly id: string }) => boolean {
+  const subjects = new Set(
+    records
+      .filter(({ kind, name }) => kind === StepKind.RUN && name.startsWith(MARKER.undone))
+      .map(({ name }) => name.slice(MARKER.undone.length).replace(/^\d+:/, "")),
+  );
+  return ({ type, id }) =>
+    subjects.has(`cancelled:${id}`) || subjects.has(markedName(childStepOf(type, id)));
 }
 
 /** Whether a worker that predates undos would misread a task with this record. */

@@ -331,7 +331,16 @@ test("a retry from a step lists what it discards, and moved events can still be 
   await complete(retried);
 });
 
-test("the notices of a completed task are shown with their remedies", async () => {
+test("the notices of finished tasks are shown with their remedies", async () => {
+  const cancelled = await startTask();
+  await recordSteps(cancelled, [{ name: "taskmesh:notice:unstopped-child:ship" }]);
+  await mesh.http.expectOk("DELETE", `/tasks/${cancelled.taskId}`);
+  expect(await output("task", cancelled.taskId)).toMatch(/"ship".*give the invoke an undo/s);
+  const dead = await startTask();
+  await recordSteps(dead, [{ name: "taskmesh:notice:undone-result:pay" }]);
+  await failStep(dead, "send");
+  await mesh.http.waitUntilFinished(dead.taskId);
+  expect(await output("task", dead.taskId)).toMatch(/"pay".*idempotency key/s);
   const run = await startTask();
   await recordSteps(run, [
     { name: "taskmesh:notice:child-changed:mail" },
@@ -347,7 +356,7 @@ test("the notices of a completed task are shown with their remedies", async () =
     );
   const { problems } = await mesh.http.expectOk<AttentionJson>("GET", "/attention");
   expect(problems.filter(({ kind }) => kind === "unsafe-replay")).toMatchObject([
-    { queue: "orders", type: "order", count: 1, taskId: run.taskId },
+    { queue: "orders", type: "order", count: 3, taskId: run.taskId },
   ]);
 });
 
@@ -456,3 +465,55 @@ test("a scoped token retries failed steps and only the dead children in its queu
   for (const id of [run.taskId, own]) expect((await complete(await nextRun())).id).toBe(id);
   expect((await mesh.http.task(hidden)).status).toBe("dead");
 });
+
+const statusesOf = (...ids: string[]): Promise<string[]> =>
+  Promise.all(ids.map(async (id) => (await mesh.http.task(id)).status));
+
+test("a child that requires its parent's attempt is not created after it", async () => {
+  const run = await startTask();
+  const fields = { queue: "mail", requiresParentAttempt: true };
+  const id = await submitChild(run, fields);
+  await declareUndo(run);
+  await mesh.http.expectOk("DELETE", `/tasks/${run.taskId}`);
+  const rollback = await nextRun();
+
+  await expect(submitChild(run, fields)).rejects.toThrow("has no running attempt");
+  expect(await submitChild(run, { ...fields, id })).toBe(id);
+  await submitChild(rollback, fields);
+  suspend(rollback, { rolledBack: true, snoozeMs: 0 });
+  expect(await mesh.http.waitUntilFinished(run.taskId)).toMatchObject({ children: { total: 2 } });
+});
+
+test.each([
+  [true, "cancelled"],
+  [true, "child:order"],
+  [false, "cancelled"],
+])(
+  "a stopped child is restored only by its own retry (descendants: %s, marker: %s)",
+  async (descendants, marker) => {
+    const run = await startTask();
+    await declareUndo(run);
+    const plain = await submitChild(run, { queue: "mail" });
+    const child = await submitChild(run, { queue: "mail" });
+    const grandchild = await submitChild({ ...run, taskId: child }, { queue: "mail" });
+    await mesh.http.expectOk("DELETE", `/tasks/${run.taskId}?descendants=${descendants}`);
+    const rollback = await nextRun();
+    await mesh.http.call("DELETE", `/tasks/${child}`);
+    await mesh.http.expectOk("DELETE", `/tasks/${child}?descendants=true`);
+    await recordSteps(rollback, [{ name: `taskmesh:undone:${rollback.fence}:${marker}:${child}` }]);
+    suspend(rollback, { rolledBack: true, snoozeMs: 0 });
+    await mesh.http.waitUntilFinished(run.taskId);
+
+    await mesh.http.expectOk("POST", `/tasks/${run.taskId}/retry?dependents=true`);
+    const retried = await nextRun();
+    expect(await statusesOf(plain, child, grandchild)).toEqual([
+      "pending",
+      "cancelled",
+      "cancelled",
+    ]);
+
+    await mesh.http.expectOk("POST", `/tasks/${child}/retry?dependents=true`);
+    expect(await statusesOf(child, grandchild)).toEqual(["pending", "pending"]);
+    await complete(retried);
+  },
+);

@@ -142,7 +142,7 @@ const LABELS: Readonly<Record<ProblemKind, { title: string; state: string }>> = 
   "failing-queue": { title: "Failing queue", state: "failed" },
   "failing-schedule": { title: "Failing schedule", state: "failed" },
   "stuck-flow": { title: "Stuck flow", state: "waiting" },
-  "unsafe-replay": { title: "Unsafe replay", state: "waiting" },
+  "unsafe-replay": { title: "Check effects", state: "waiting" },
   "overdue-backup": { title: "Overdue backup", state: "failed" },
 };
 

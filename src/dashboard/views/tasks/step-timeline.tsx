@@ -98,7 +98,7 @@ export function ReplayNotices({ notices = [] }: { readonly notices: StepPageJson
     <Section title="Needs attention">
       {notices.map(({ message }) => (
         <p key={message}>
-          <StateMark state="waiting">Unsafe replay</StateMark> {message}
+          <StateMark state="waiting">Check effects</StateMark> {message}
         </p>
       ))}
     </Section>

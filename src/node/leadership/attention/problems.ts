@@ -83,7 +83,7 @@ export async function replayProblems(reader: TaskReader, nowMs: number): Promise
   }
   return groups.describe(
     ({ count, queue, type }) =>
-      `${countText(count, "task")} of type ${JSON.stringify(type)} in queue ${queue} may have repeated or skipped work in a replay: check the effects, and follow the task's notice`,
+      `${countText(count, "task")} of type ${JSON.stringify(type)} in queue ${queue} may have repeated or skipped work in a replay or rollback: check the effects, and follow the task's notice`,
   );
 }
 
