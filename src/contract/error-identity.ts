@@ -6,6 +6,8 @@ type ErrorClass = abstract new (...args: never[]) => Error;
 /** Each class recognizes instances of every class that is registered under the same key. */
 export function shareErrorIdentity(classes: Readonly<Record<string, ErrorClass>>): void {
   for (const [name, errorClass] of Object.entries(classes)) {
+    // Stored step errors name their class, and an application's minifier renames it.
+    Object.defineProperty(errorClass, "name", { value: name });
     const brand = Symbol.for(`taskmesh.${name}`);
     Object.defineProperty(errorClass.prototype, brand, { value: true });
     Object.defineProperty(errorClass, Symbol.hasInstance, {
