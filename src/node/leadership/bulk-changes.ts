@@ -19,7 +19,7 @@ import { toApiError } from "../reads/task-reads.js";
 import type { FamilyChanges, RetryPlan } from "./family-changes.js";
 import type { LeadershipTracker } from "../context/leadership-tracker.js";
 import type { TaskChanges } from "./task-changes.js";
-import { requireVersion5 } from "../../contract/input/mesh-versions.js";
+import { notUpgraded, VERSION_8, requireVersion5 } from "../../contract/input/mesh-versions.js";
 
 /** Time limit for the search. The tasks found by then are changed. */
 const SEARCH_TIMEOUT_MS = 1_000;
@@ -56,6 +56,12 @@ export class BulkChanges {
     requireThat(!descendants || action === TaskAction.CANCEL, "descendants", DESCENDANTS_RULE);
     requireThat(!dependents || action === TaskAction.RETRY, "dependents", DEPENDENTS_RULE);
     if (dependents) requireVersion5(version(), "dependents");
+    if (request.skipsUndos === true) {
+      const rule =
+        "applies only to a cancellation without descendants: select them with the filter";
+      requireThat(action === TaskAction.CANCEL && !descendants, "skipsUndos", rule);
+      if (version() < VERSION_8) throw notUpgraded("skipsUndos", VERSION_8);
+    }
     if (action === TaskAction.DELETE) await changes.waitUntilSettled();
     const pass = action === TaskAction.DELETE ? decodeDeletePass(request.cursor) : undefined;
     const { cursor } = pass ?? request;
@@ -119,7 +125,7 @@ export class BulkChanges {
 }
 
 function commandOf(
-  { action, descendants }: ChangeTasksRequest,
+  { action, descendants, skipsUndos }: ChangeTasksRequest,
   ids: readonly string[],
   { statuses }: ChangeableTasks,
   changes: TaskChanges,
@@ -128,6 +134,7 @@ function commandOf(
   // A task that was just retried as a relative may already have failed again.
   const relatives = new Set(plan?.ids);
   const taskIds = ids.filter((id) => !relatives.has(id));
+  if (skipsUndos === true) return { $case: "cancel", value: { taskIds, root: "", skipsUndos } };
   const root = descendants === true ? "" : undefined;
   if (action === TaskAction.CANCEL) return { $case: "cancel", value: { taskIds, root } };
   if (action === TaskAction.DROP) return { $case: "drop", value: { taskIds } };

@@ -385,7 +385,8 @@ export class FamilyChanges {
 
 /** The descendant would end as cancelled, and its retried parent would continue without it. */
 function rollingBackError(id: string, status: TaskStatus): QueueError {
-  const remedy = status === TaskStatus.DEAD ? "retry that task first" : "retry after it has";
+  const isFinished = status === TaskStatus.DEAD || status === TaskStatus.CANCELLED;
+  const remedy = isFinished ? "retry that task first" : "retry after it has";
   const message = `descendant ${id} has not finished its rollback: ${remedy}`;
   return new QueueError("not_retryable", message, { field: "dependents" });
 }

@@ -61,9 +61,13 @@ export function endedByReport(
 }
 
 /** The attempt that a Cancel ends, if any. */
-export function endedByCancel(attempts: Attempts, taskId: string): RunningTask | undefined {
+export function endedByCancel(
+  attempts: Attempts,
+  taskId: string,
+  skipsUndos = false,
+): RunningTask | undefined {
   const running = attempts.get(taskId);
-  return isRollback(running) ? undefined : running;
+  return isRollback(running) && !skipsUndos ? undefined : running;
 }
 
 /** Whether the attempt runs the undos of its task. */

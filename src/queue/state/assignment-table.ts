@@ -94,7 +94,7 @@ export class AssignmentTable {
           break;
         case "cancel":
           for (const taskId of kind.value.taskIds) {
-            const running = this.#remove(endedByCancel(this, taskId));
+            const running = this.#remove(endedByCancel(this, taskId, kind.value.skipsUndos));
             if (!this.#byTask.has(taskId)) changes.push({ kind: "cancelled", taskId, running });
           }
           break;

@@ -62,6 +62,8 @@ export class SpeculativeState {
   >();
   /** Proposed cancellations that Redis has not applied yet. Bounded by the operations. */
   readonly #proposedCancels = new Map<string, { readonly index: number }>();
+  /** Those of them that skip undos, and so also end a rollback. */
+  readonly #proposedSkips = new Map<string, { readonly index: number }>();
   /** Proposed edits, until Redis reports the edited tasks. Bounded by the operations. */
   readonly #proposedEdits = new Map<string, number>();
   /** Index of the promotion that Redis has not applied yet. */
@@ -125,7 +127,15 @@ export class SpeculativeState {
   isEnding(id: string, fence: number): boolean {
     const running = this.#parts.table.get(id);
     if (running?.fence === fence && this.#endingTaskIds.has(id)) return true;
-    return (this.#proposedCancels.get(id)?.index ?? 0) > fence && !isRollback(running);
+    return this.#cancelledAt(id) > fence;
+  }
+
+  /** Index of the latest proposed cancellation that can end the task's attempt, or 0. */
+  #cancelledAt(id: string): number {
+    const proposed = isRollback(this.#parts.table.get(id))
+      ? this.#proposedSkips
+      : this.#proposedCancels;
+    return proposed.get(id)?.index ?? 0;
   }
 
   /**
@@ -158,7 +168,7 @@ export class SpeculativeState {
       parent === undefined ||
       task.placement?.late === true ||
       this.#endingTaskIds.has(task.parent) ||
-      (this.#proposedCancels.has(task.parent) && parent.rollbackStatus === undefined);
+      this.#cancelledAt(task.parent) > 0;
     const ordered = this.#isOrdered(task);
     const parentOrdered = !late && this.#isOrdered(parent);
     return late || ordered || parentOrdered
@@ -262,8 +272,8 @@ export class SpeculativeState {
       if (proposal.index > index) break;
       this.#proposedOperations.delete(id);
     }
-    for (const [id, proposal] of this.#proposedCancels)
-      if (proposal.index <= index) this.#proposedCancels.delete(id);
+    for (const proposed of [this.#proposedCancels, this.#proposedSkips])
+      for (const [id, proposal] of proposed) if (proposal.index <= index) proposed.delete(id);
     for (const [id, entryIndex] of this.#proposedEdits)
       if (entryIndex <= index) this.#proposedEdits.delete(id);
     if (this.#promotionIndex === undefined || this.#promotionIndex > index) return false;
@@ -277,8 +287,8 @@ export class SpeculativeState {
     if (running === undefined) return;
     const { taskId, fence, runAtMs } = release;
     // A cancellation in flight ends this attempt first, which makes the release a no-op.
-    const cancelledAt = this.#proposedCancels.get(taskId)?.index ?? 0;
-    if (cancelledAt > fence && cancelledAt < index && !isRollback(running)) return;
+    const cancelledAt = this.#cancelledAt(taskId);
+    if (cancelledAt > fence && cancelledAt < index) return;
     if (runAtMs > atMs) promotions.schedule(runAtMs);
     else pending.add(pendingFromRelease(running, release), index);
   }
@@ -291,7 +301,7 @@ export class SpeculativeState {
     const { gates, pending } = this.#parts;
     const kind = command?.kind;
     if (kind?.$case === "cancel") {
-      for (const id of kind.value.taskIds) this.#applyCancel(id, index);
+      for (const id of kind.value.taskIds) this.#applyCancel(id, index, kind.value.skipsUndos);
     } else if (kind?.$case === "edit") {
       for (const id of kind.value.taskIds) {
         this.#proposedEdits.set(id, index);
@@ -317,14 +327,15 @@ export class SpeculativeState {
     return !isKnown && this.#parts.operations.admits(operation, atMs);
   }
 
-  #applyCancel(id: string, index: number): void {
+  #applyCancel(id: string, index: number, skipsUndos = false): void {
     const { table, pending, holds } = this.#parts;
-    const running = endedByCancel(table, id);
+    const running = endedByCancel(table, id, skipsUndos);
     if (running !== undefined && !this.#endingTaskIds.has(id)) {
       holds?.begin(running);
       this.#endAttempt(running);
     }
     this.#proposedCancels.set(id, { index });
+    if (skipsUndos) this.#proposedSkips.set(id, { index });
     // This same entry may submit or release the task, and the cancellation applies after that.
     pending.remove(id);
   }

@@ -283,6 +283,7 @@ function writeOperate(w: EntryWriter, operate: OperateCommand): void {
     .text(operationKey(operation.id))
     .number(operation.expiresAtMs);
   if (inner.$case === "retry") writeRetryFlags(w, inner.value);
+  else if (inner.$case === "cancel" && inner.value.skipsUndos === true) w.boolean(true);
   else if (inner.$case === "cancel" && inner.value.root !== undefined) w.text(inner.value.root);
   else if (inner.$case === "edit") writeEdit(w, inner.value);
   else w.boolean(inner.$case === "drop" && inner.value.anyFinished === true);

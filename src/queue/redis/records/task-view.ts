@@ -37,7 +37,7 @@ export function taskView(
         : state.suspension,
     children: state.options.children,
     rollback: rollbackOf(state),
-    hasUndos: state.options.hasUndos,
+    hasUndos: state.finishedAtMs === 0 ? state.options.hasUndos : undefined,
     externalId: state.listing?.externalId,
     deadlineAtMs: state.options.deadlineAtMs === 0 ? undefined : state.options.deadlineAtMs,
     waitsFor: state.status === TaskStatus.SCHEDULED ? [...state.options.waitsFor] : [],
@@ -46,7 +46,8 @@ export function taskView(
 
 function rollbackOf({ status, options: { rollback } }: RunState): Task["rollback"] {
   if (rollback === undefined) return undefined;
-  const openState = status === TaskStatus.DEAD ? "failed" : "active";
+  const openState =
+    status === TaskStatus.DEAD || status === TaskStatus.CANCELLED ? "failed" : "active";
   const state = rollback.isActive ? openState : "finished";
   return { state, status: rollback.status, fence: rollback.fence };
 }

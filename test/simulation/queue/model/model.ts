@@ -359,7 +359,7 @@ export class Model {
     switch (kind?.$case) {
       case "cancel":
         return this.#named(kind.value.taskIds).filter((task) =>
-          this.#cancel(task, kind.value.root),
+          this.#cancel(task, kind.value.root, kind.value.skipsUndos),
         );
       case "retry":
         return this.#retry(kind.value);
@@ -378,12 +378,13 @@ export class Model {
     }
   }
 
-  #cancel(task: Task, root: string | undefined): boolean {
+  #cancel(task: Task, root: string | undefined, skipsUndos = false): boolean {
     const isRoot = root === "" ? task.parent?.closed === undefined : root === task.id;
     if (root !== undefined && task.status !== "completed")
       task.closed ??= isRoot || task.isFinished ? "itself" : "by ancestor";
-    if (task.isFinished || task.steps.isRollingBack) return false;
-    this.tasks.finish(task, "cancelled");
+    if (task.isFinished || (task.steps.isRollingBack && !skipsUndos)) return false;
+    if (skipsUndos) this.tasks.finishNow(task, "cancelled");
+    else this.tasks.finish(task, "cancelled");
     return true;
   }
 

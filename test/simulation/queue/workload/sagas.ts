@@ -1,10 +1,11 @@
 // Workflows with undos. They share the queues of other native tasks, so every action on those reaches them.
 import { StepKind } from "../../../../src/gen/mesh/v1/steps.js";
+import { TaskAction, TaskFilter } from "../../../../src/gen/mesh/v1/task_selection.js";
 import type { TaskReport } from "../../../../src/gen/mesh/v1/worker_service.js";
 import type { Prng } from "../../raft/prng.js";
 import { WORKFLOW_MARKER } from "../model/steps.js";
 import type { Task } from "../model/tasks.js";
-import { action, type Actions, maybe, oneOf } from "./action.js";
+import { action, type Actions, maybe, message, oneOf } from "./action.js";
 import { type Handler, runNativeTask, stepRecorder, suspended } from "./handlers.js";
 import { cancel, change, dependencies, submission, submitting, timing } from "./tasks.js";
 
@@ -31,6 +32,12 @@ export const SAGA_ACTIONS: Actions = {
       world.track("cancel", cancel(world, task));
       await world.time.sleep(oneOf(random, 0, 2, 10, 40));
     }
+    if (task === undefined || random.chance(0.6)) return;
+    const filter = message(TaskFilter, { ids: [task.id] });
+    const request = { action: TaskAction.CANCEL, filter, limit: 0, cursor: "", skipsUndos: true };
+    await world.client.operate(({ tasks }, operation) =>
+      tasks.bulk.change({ ...request, operation }),
+    );
   }),
   retrySaga: action(1, async (world, random) => {
     await world.time.sleep(oneOf(random, 0, 300, 800));

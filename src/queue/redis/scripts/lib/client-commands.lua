@@ -38,24 +38,26 @@ end
 
 -- Cancel: cancels unfinished tasks, except those that are rolling back. Reports a TASK_RESULT for each.
 -- The optional argument is the task that is being cancelled with its descendants, or "" if each item is.
+-- True is like "", but skips all undos.
 -- Its third return value is the number of rollbacks that it has started, or nil.
 local function cancel(entry, command)
   local changed, rejection, rollback_count = {}, nil, nil
+  local skips_undos = command[CLIENT_COMMAND.ARGUMENT] == true
   for _, id in ipairs(command[CLIENT_COMMAND.ITEMS]) do
     local state = tasks[id]
     local status = state and state[STATUS] or 0
     if command[CLIENT_COMMAND.ARGUMENT] and state and status ~= COMPLETED then
-      mark_cancellation_root(entry, id, state, command[CLIENT_COMMAND.ARGUMENT])
+      mark_cancellation_root(entry, id, state, skips_undos and "" or command[CLIENT_COMMAND.ARGUMENT])
     end
     local is_open = state and not is_finished(state)
-    if is_open and rollback_phase(state) == ROLLBACK_PHASE.ACTIVE then
+    if is_open and not skips_undos and rollback_phase(state) == ROLLBACK_PHASE.ACTIVE then
       rejection = rejection or REJECTION.ROLLING_BACK
       report(entry, OUTCOME.PROMOTED, id) -- the leader has evicted it from memory
     elseif is_open then
       if status == RUNNING then
         record_attempt(state, entry[ENTRY.AT_MS], ATTEMPT_OUTCOME.CANCELLED, "", entry[ENTRY.INDEX])
       end
-      terminate(entry, id, CANCELLED)
+      terminate(entry, id, CANCELLED, skips_undos)
       if not is_finished(state) then rollback_count = (rollback_count or 0) + 1 end
       changed[#changed + 1] = id
     else

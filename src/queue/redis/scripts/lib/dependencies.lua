@@ -77,8 +77,10 @@ local function on_finished(entry, id, state)
 end
 
 -- Makes an unfinished task cancelled or dead, or starts its rollback.
-local function terminate(entry, id, status)
-  if rollback_phase(tasks[id]) == ROLLBACK_PHASE.DECLARED then return rollbacks.begin(entry, id, status) end
+local function terminate(entry, id, status, skips_undos)
+  if not skips_undos and rollback_phase(tasks[id]) == ROLLBACK_PHASE.DECLARED then
+    return rollbacks.begin(entry, id, status)
+  end
   tasks[id][STATUS], tasks[id][FINISHED_AT] = status, entry[ENTRY.AT_MS]
   mark_changed(entry, id)
   on_finished(entry, id, tasks[id])
