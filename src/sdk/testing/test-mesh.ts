@@ -1,6 +1,7 @@
 // A real mesh for integration tests.
 import type { TaskTypes } from "../../contract/task-types/index.js";
 import { type FaultCommand, MAX_TEMPORARY_NODES } from "../../contract/temporary-mesh.js";
+import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import {
   FLAG,
   validateOptions,
@@ -8,9 +9,10 @@ import {
   STRING,
   STRINGS,
 } from "../../rpc/calls/option-rules.js";
-import type { Client } from "../client/client.js";
-import { connect, type ConnectOptions } from "../client/connect.js";
+import { Client } from "../client/client.js";
+import { connect, type ConnectOptions, lazyConnection } from "../client/connect.js";
 import type { MeshAddress } from "../client/mesh-location.js";
+import { requestSender, type SendRequest } from "../client/requests.js";
 import { createWorker, type Worker } from "../worker/create-worker.js";
 import type { WorkerOptions } from "../worker/worker-options.js";
 import { ServerProcess } from "./server-process.js";
@@ -25,6 +27,8 @@ export interface TestMeshOptions {
   /** Accepts tasks of types that no worker has declared, for tests that only submit. Default: false. */
   readonly acceptUnknownTypes?: boolean | undefined;
 }
+
+const MAX_CANCEL_PASSES = 20;
 
 const RULES: Rules<TestMeshOptions> = {
   nodes: [
@@ -87,7 +91,7 @@ export interface TestMesh {
   heal(): Promise<void>;
   /**
    * Undoes the faults, stops the workers of `startWorker`, deletes all schedules and cancels all unfinished
-   * tasks. Call it after each test. Clients stay connected.
+   * tasks and rollbacks, without running undos. Call it after each test. Clients stay connected.
    */
   reset(): Promise<void>;
   /** Stops the mesh and deletes its data. This also happens if the test process exits. */
@@ -109,10 +113,11 @@ export async function startTestMesh(options: TestMeshOptions = {}): Promise<Test
   ]);
   const addresses = await server.started;
   const nodes = addresses.nodes.map(({ address }) => address);
-  const clients: Pick<Client, "close">[] = [];
+  const own = lazyConnection({ nodes });
+  const ownClient = new Client(own, undefined);
+  const clients: Pick<Client, "close">[] = [ownClient];
   const workers: Worker[] = [];
   const stopWorkers = () => workers.splice(0).map((worker) => worker.stop());
-  let ownClient: Client | undefined;
   let injectedFaults = 0;
   let healedFaults = 0;
   const inject = async (fault: FaultCommand): Promise<void> => {
@@ -150,12 +155,9 @@ export async function startTestMesh(options: TestMeshOptions = {}): Promise<Test
       if (healedFaults < injectedFaults) await mesh.heal();
       await Promise.all(stopWorkers());
       if (healedFaults < injectedFaults) await mesh.heal();
-      const client = (ownClient ??= await mesh.connect());
-      for await (const { name } of client.schedules.list()) await client.schedules.delete(name);
-      await client.cancelMany(
-        { status: ["scheduled", "pending", "running"] },
-        { descendants: true },
-      );
+      const { schedules } = ownClient;
+      for await (const { name } of schedules.list()) await schedules.delete(name);
+      await cancelAll(requestSender(own.mesh, own.calls));
     },
     async stop() {
       await Promise.allSettled([
@@ -167,6 +169,22 @@ export async function startTestMesh(options: TestMeshOptions = {}): Promise<Test
   };
   if (options.acceptUnknownTypes === true) await declareAllTypes(mesh);
   return mesh;
+}
+
+/** Takes several passes if a worker that is still running submits tasks in the meantime. */
+async function cancelAll(send: SendRequest): Promise<void> {
+  const all = { action: TaskAction.CANCEL, filter: undefined, cursor: "" };
+  for (let pass = 0; pass < MAX_CANCEL_PASSES; pass += 1) {
+    const { count, nextCursor } = await send("countTasks", all, {});
+    if (count === 0 && nextCursor === "") return;
+    const request = { ...all, limit: 0, skipsUndos: true };
+    do request.cursor = (await send("changeTasks", request, {})).nextCursor;
+    while (request.cursor !== "");
+  }
+  process.emitWarning(
+    "reset() left unfinished tasks: stop the code that submits them, or upgrade the server package if they are rolling back",
+    { code: "TASKMESH_RESET_INCOMPLETE" },
+  );
 }
 
 /** A mesh accepts every type once it has had a fallback handler. Unlike a setting, this works with any `config`. */

@@ -1,9 +1,16 @@
-import { expect, onTestFinished, test } from "vitest";
-import { startTestMesh } from "taskmesh/testing";
+import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "vitest";
+import { startTestMesh, type TestMesh } from "taskmesh/testing";
+import { createWorker, NonRetryableError, workflow } from "taskmesh/worker";
+import { waitFor } from "../../support/wait-for.js";
+
+let mesh: TestMesh;
+beforeAll(async () => {
+  mesh = await startTestMesh({ acceptUnknownTypes: true });
+}, 120_000);
+afterEach(() => mesh.reset());
+afterAll(() => mesh.stop());
 
 test("a reset keeps one test's workers, tasks and schedules from the next", async () => {
-  const mesh = await startTestMesh({ acceptUnknownTypes: true });
-  onTestFinished(() => mesh.stop());
   const client = await mesh.connect({ timeoutMs: 60_000 });
   const unhandled = await client.submit("unhandled", 1, { queue: "any" });
   await mesh.startWorker({
@@ -25,3 +32,55 @@ test("a reset keeps one test's workers, tasks and schedules from the next", asyn
   expect(await next.result()).toBe("later");
   expect((await client.submit("also-unhandled", 1)).created).toBe(true);
 }, 120_000);
+
+test.each(["replaced", "running"])(
+  "no undo runs after a reset, with a %s worker",
+  async (queue) => {
+    const calls: string[] = [];
+    let release = (): void => undefined;
+    const released = new Promise<void>((resolve) => (release = resolve));
+    const saga = workflow(async ({ data }, ctx) => {
+      const call = async (step: string): Promise<void> => {
+        calls.push(`${step}: ${String(data)}`);
+        if (data === `${step} hangs`) await released;
+        if (data === `${step} fails`) throw new Error("unavailable");
+      };
+      await ctx.step("reserve", () => call("reserve"), { undo: () => call("release") });
+      await ctx.step("charge", () => call("charge"), { undo: () => call("refund") });
+      if (String(data).startsWith("refund")) throw new NonRetryableError("sold out");
+      if (data === "parent") await ctx.invoke("saga", "child", { queue });
+      await ctx.waitForEvent("approval");
+    });
+    const paused = `${queue}-paused`;
+    const options = {
+      handlers: { saga, probe: () => 1 },
+      queues: [queue, paused],
+      concurrency: 10,
+      log: () => undefined,
+    };
+    if (queue === "replaced") await mesh.startWorker(options);
+    else {
+      const worker = createWorker({ ...options, nodes: mesh.nodes, stopOnSignals: false });
+      onTestFinished(() => worker.stop());
+      await worker.start();
+    }
+    const client = await mesh.connect({ timeoutMs: 60_000 });
+    const backoff = { type: "fixed", delayMs: 60_000 } as const;
+    for (const data of ["parent", "charge hangs", "refund hangs", "refund fails"])
+      await client.submit("saga", data, { queue, backoff });
+    const { id } = await client.submit("saga", "paused", { queue: paused });
+    await waitFor("every saga waits", () => calls.length === 14);
+    await client.queues.pause(paused);
+    await client.cancel(id);
+
+    await mesh.reset();
+
+    for await (const task of client.list({ type: "saga" })) expect(task.status).toBe("cancelled");
+    release();
+    await client.queues.resume(paused);
+    if (queue === "replaced") await mesh.startWorker(options);
+    for (const name of options.queues)
+      await (await client.submit("probe", 1, { queue: name })).result();
+    expect(calls.slice(14)).toEqual([]);
+  },
+);

@@ -7,16 +7,16 @@ from __future__ import annotations
 
 import asyncio
 import sys
+import warnings
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, Self
 
 from .client.app import App
-from .errors import RefusedError
 from .fake_context import FakeContext, Snoozed
-from .gen.task_selection_pb2 import CountTasksRequest
+from .gen.task_selection_pb2 import ChangeTasksRequest, CountTasksRequest
 from .local_mesh import LocalMesh, capture, eager
 from .server_process import START_SECONDS, ServerProcess
 from .worker import Worker
@@ -24,6 +24,7 @@ from .worker import Worker
 __all__ = ["FakeContext", "LocalMesh", "Snoozed", "TemporaryMesh", "capture", "eager"]
 
 MAX_NODES = 7
+MAX_CANCEL_PASSES = 20
 
 
 class TemporaryMesh:
@@ -114,19 +115,17 @@ class TemporaryMesh:
         self._server.request(action, **arguments)
 
     def reset(self) -> None:
-        """Undoes the faults, deletes all schedules and cancels all unfinished tasks."""
+        """Undoes the faults, deletes all schedules and cancels all unfinished tasks.
+
+        No undo runs, and rollbacks that have started are cancelled too.
+        """
         if self._has_had_faults:
             self.heal()
         app = App(self.nodes)
         with app._redirected(self.nodes), closing(app):
             for schedule in list(app.schedules.list()):
                 app.schedules.delete(schedule.name)
-            # Lists may lag behind the log. A count waits until they have caught up.
-            count = CountTasksRequest(action="TASK_ACTION_CANCEL")
-            app.connection.run(app.connection.read(lambda node: node.tasks.CountTasks, count))
-            for task in list(app.list(status=["scheduled", "pending", "running"])):
-                with suppress(RefusedError):  # It has finished in the meantime.
-                    app.handle(task.id).cancel(descendants=True)
+            _cancel_all(app)
 
     @contextmanager
     def run(self, app: App, **worker_options: Any) -> Iterator[Worker]:
@@ -145,6 +144,28 @@ class TemporaryMesh:
             finally:
                 worker.stop()
             running.result()
+
+
+def _cancel_all(app: App) -> None:
+    """Takes several passes if a worker that is still running submits tasks in the meantime."""
+    connection = app.connection
+    for _ in range(MAX_CANCEL_PASSES):
+        count = CountTasksRequest(action="TASK_ACTION_CANCEL")
+        left = connection.run(connection.read(lambda node: node.tasks.CountTasks, count))
+        if not left.count and not left.next_cursor:
+            return
+        request = ChangeTasksRequest(action="TASK_ACTION_CANCEL", skips_undos=True)
+        while True:
+            page = connection.run(connection.change(lambda node: node.tasks.ChangeTasks, request))
+            if not page.next_cursor:
+                break
+            request.cursor = page.next_cursor
+    warnings.warn(
+        "reset() left unfinished tasks: stop the code that submits them, "
+        "or upgrade the server package if they are rolling back",
+        RuntimeWarning,
+        stacklevel=3,
+    )
 
 
 def check_node_count(field: str, count: object) -> int:
