@@ -167,6 +167,8 @@ function handlerAccess(
     get: (request, signal) => reads.get(request, signal),
     recordSteps: (request) => server().recordSteps(request),
     sendEvent: (request) => server().sendEvent(request),
+    cancel: (request) => server().cancel(request),
+    retry: (request) => server().retry(request),
     listSteps: (request) => reads.steps(request),
     listResults: (request) => reads.results(request),
     submit: (item, signal) =>

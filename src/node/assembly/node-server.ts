@@ -51,6 +51,7 @@ import { decodeAndValidateExchange } from "../transport/raft-codec.js";
 import { serveOperations } from "../api/operations.js";
 import type { RecordStepsRequest, RecordStepsResponse } from "../../gen/mesh/v1/task_service.js";
 import { DEFAULT_CALL_TIMEOUT_MS } from "../../rpc/transport/fixed-limits.js";
+import { newOperation } from "../../rpc/transport/operation-id.js";
 import { stubOf } from "../../rpc/transport/unary-client.js";
 import type { Consensus } from "./node-consensus.js";
 import type { NodeParts } from "./node-parts.js";
@@ -78,6 +79,8 @@ export interface NodeServer extends GrpcServer {
   /** Forwards the steps of this node's own handlers to the leader. */
   readonly recordSteps: (request: RecordStepsRequest) => Promise<RecordStepsResponse>;
   readonly sendEvent: (request: SendEventRequest) => Promise<SendEventResponse>;
+  readonly cancel: (request: RequestOf<"cancelTask">) => Promise<unknown>;
+  readonly retry: (request: RequestOf<"retryTask">) => Promise<unknown>;
 }
 
 /** Listens; throws PortTaken or BindFailed. */
@@ -166,7 +169,7 @@ export async function serveNode(
 function stepCalls(
   tasks: LeaderTaskOperations,
   forwarder: Forwarder,
-): Pick<NodeServer, "recordSteps" | "sendEvent"> {
+): Pick<NodeServer, "recordSteps" | "sendEvent" | "cancel" | "retry"> {
   const onLeader = <Name extends UnaryName>(
     name: Name,
     request: RequestOf<Name>,
@@ -176,7 +179,18 @@ function stepCalls(
       { request, repeat: "same", local, stub: stubOf(name) },
       detachedContext(Infinity),
     );
+  const change = (
+    name: "cancelTask" | "retryTask",
+    request: RequestOf<typeof name>,
+  ): Promise<unknown> =>
+    forwarder.withLogTime((nowMs) =>
+      onLeader(name, { ...request, operation: newOperation(nowMs) }, async (one) => ({
+        task: await (name === "cancelTask" ? tasks.cancel(one) : tasks.retry(one)),
+      })),
+    );
   return {
+    cancel: (request) => change("cancelTask", request),
+    retry: (request) => change("retryTask", request),
     recordSteps: (request) =>
       onLeader("recordSteps", request, (one) => tasks.recordSteps(one, DEFAULT_CALL_TIMEOUT_MS)),
     sendEvent: (request) => onLeader("sendEvent", request, (one) => tasks.sendEvent(one)),

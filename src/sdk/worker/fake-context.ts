@@ -11,6 +11,7 @@ import {
   type HandledTask,
   type HandlerContext,
   RetryAfterError,
+  type StepContext,
   type StepOptions,
   type TaskResult,
 } from "../../worker/attempts/handler.js";
@@ -139,7 +140,7 @@ export function fakeContext({
     submit: (type, data = null, options = {}) =>
       runs.steps.request(`submit "${type}"`, prepare(type, data, options)),
     invoke: (type, data = null, options = {}) =>
-      runs.steps.invoke(fakeChildren, { type, mayBeShared: false }, prepare(type, data, options)),
+      runs.steps.invoke(fakeChildren, type, options, prepare(type, data, options)),
     patched: (name) => runs.steps.patched(name),
     results: () => Promise.resolve(results),
     abort: (reason = "cancelled") => controller.abort(new AttemptAborted(reason)),
@@ -155,7 +156,7 @@ export function fakeContext({
       ),
     step: <Result>(
       name: string,
-      run: (signal: AbortSignal) => Result,
+      run: (step: StepContext) => Result,
       options?: StepOptions<never>,
     ) => runs.steps.step(name, run, options),
     sleep: (name, ms) => runs.steps.sleep(name, ms),
@@ -220,10 +221,12 @@ class FakeChildren {
     const { type, data, options } = child;
     return () => {
       if (steps.workflow !== undefined) {
+        // An invoked child's ID is requested before its submission.
+        const ids: Record<string, string> = {};
         const submit = ({ child: key }: { child: string }) =>
-          Promise.resolve({ id: this.#add(child, undefined, key) });
+          Promise.resolve({ id: (ids[key] ??= this.#add(child, undefined, key)) });
         return steps.workflow.children.prepare(
-          { submit, existing: () => Promise.resolve([]) },
+          { submit, existing: () => Promise.resolve([]), resumeChild: () => Promise.resolve() },
           type,
           data,
           options,

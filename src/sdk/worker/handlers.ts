@@ -16,6 +16,7 @@ import {
   type ChildTask,
   type HandledTask,
   type HandlerContext,
+  type InvokeOptions,
   NonRetryableError,
   type TaskHandler,
 } from "../../worker/attempts/handler.js";
@@ -73,12 +74,12 @@ export interface ContextOf<Types extends TaskTypes> extends Omit<
     <Name extends keyof Types & string>(
       type: Name,
       data: DataOf<Types[Name]>,
-      options?: ChildOptions,
+      options?: InvokeOptions<ResultOf<Types[Name]>>,
     ): Promise<ResultOf<Types[Name]>>;
     <Name extends string, Data>(
       type: ChildName<Name, keyof Types>,
       data?: ChildData<Types, Name, Data>,
-      options?: ChildOptions,
+      options?: InvokeOptions,
     ): Promise<unknown>;
   };
   /** See {@link HandlerContext.submit}. */
@@ -174,9 +175,15 @@ function withChildDefinitions(handler: TaskHandler, tasks: TaskTypes | undefined
     const submit: HandlerContext["submit"] = (type, data, options) =>
       originalSubmit(type, data, resolve(type, options));
     const invoke: HandlerContext["invoke"] = (type, data, options) => {
-      const invoked = originalInvoke(type, data, resolve(type, options));
       const schema = isDefined(tasks, type) ? tasks[type]?.result : undefined;
-      return schema ? invoked.then((result) => validate("result", schema, result)) : invoked;
+      if (!schema) return originalInvoke(type, data, resolve(type, options));
+      const parse = (result: unknown): Promise<unknown> => validate("result", schema, result);
+      const undo = options?.undo;
+      const parsing: InvokeOptions | undefined =
+        typeof undo === "function"
+          ? { ...options, undo: async (result, step) => undo(await parse(result), step) }
+          : options;
+      return originalInvoke(type, data, resolve(type, parsing)).then(parse);
     };
     // Each attempt has its own context. A copy would read `signal`, which is created lazily.
     return handler(task, Object.assign(context, { submit, invoke }));

@@ -7,7 +7,10 @@ import type { StoredStep } from "../../worker/attempts/steps/step-log.js";
 import { type SettledOutcome, Steps, TaskSnoozed } from "../../worker/attempts/steps/steps.js";
 import { ThreadRuns } from "../../worker/attempts/steps/thread-runs.js";
 import { enableTimerHook, observeTimers } from "../../worker/attempts/steps/timer-hook.js";
-import { StaleResultError } from "../../worker/attempts/workflow/final-errors.js";
+import {
+  StaleResultError,
+  UnstorableResultError,
+} from "../../worker/attempts/workflow/final-errors.js";
 import type { MemorySteps } from "./memory-steps.js";
 
 /** How long the handler's own timers and I/O may take before simulated time moves on. */
@@ -61,7 +64,8 @@ export class SimulatedRuns {
       run.close();
       if (runOutcome.kind === "diverged") {
         const { error } = runOutcome;
-        if (!(error instanceof StaleResultError && this.#store.startRollback())) throw error;
+        const isDeath = error instanceof StaleResultError || error instanceof UnstorableResultError;
+        if (!(isDeath && this.#store.startRollback())) throw error;
         this.#rollbackCause = error;
       } else if (runOutcome.kind === "settled") {
         const { isThrown, value } = runOutcome;

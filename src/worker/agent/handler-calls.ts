@@ -37,10 +37,12 @@ import {
   type RelatedRequest,
   shortDigest,
   type Sibling,
+  type StopRequest,
   type StoredResult,
 } from "../attempts/mesh-requests.js";
 import type { StoredStep } from "../attempts/steps/step-log.js";
 import type { SuspendedRun, WakeListener } from "../attempts/executor/handler-place.js";
+import { type ChildCalls, stopChild } from "./child-control.js";
 import { MAX_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
 /** How long new retries may start. It restarts after a Redis outage that the mesh waits out. */
@@ -76,6 +78,8 @@ export interface MeshAccess {
   /** A batch is shared, so no single attempt may abort it. */
   recordSteps(request: RequestOf<"recordSteps">): Promise<ResponseOf<"recordSteps">>;
   sendEvent(request: RequestOf<"sendEvent">): Promise<ResponseOf<"sendEvent">>;
+  cancel(request: RequestOf<"cancelTask">): Promise<unknown>;
+  retry(request: RequestOf<"retryTask">): Promise<unknown>;
   listSteps(
     request: RequestOf<"listTaskSteps">,
     signal: AbortSignal,
@@ -170,6 +174,11 @@ export class HandlerCalls {
         };
       case "outcomes":
         return this.#readOutcomes(task, meshRequest.ids, signal);
+      case "stop":
+        return this.#stopChild(task, meshRequest, signal);
+      case "resume":
+        await this.#resumeChild(task, meshRequest.id, signal);
+        return { kind: "submitted", id: meshRequest.id };
       case "related":
         return this.#listRelated(task, meshRequest, signal);
       case "childCounts": {
@@ -213,18 +222,54 @@ export class HandlerCalls {
     return { kind: "submitted", id: submitted?.task?.id ?? request.id };
   }
 
+  async #stopChild(
+    parent: RequestingTask,
+    request: StopRequest,
+    signal: AbortSignal,
+  ): Promise<MeshResponse> {
+    const calls = this.#childCalls(parent, signal);
+    const stopped = await stopChild(calls, parent.taskId, request).catch(ignoring("forbidden"));
+    const child = { id: request.id, ...(stopped ?? ({ type: "", state: "forbidden" } as const)) };
+    return { kind: "stopped", child };
+  }
+
+  async #resumeChild(parent: RequestingTask, id: string, signal: AbortSignal): Promise<void> {
+    const calls = this.#childCalls(parent, signal);
+    if ((await calls.get(id))?.status !== TaskStatus.CANCELLED) return;
+    const retry = (): Promise<unknown> => this.#mesh.retry({ id, dependents: true });
+    await withRetries(signal, NO_LIMIT, retry).catch(ignoring("not_retryable"));
+  }
+
+  #childCalls(parent: RequestingTask, signal: AbortSignal): ChildCalls {
+    const mesh = this.#mesh;
+    return {
+      get: async (id) => {
+        const request = { id, waitMs: 0, linearizable: true, minIndex: 0 };
+        const task = await unlessRemoved(signal, NO_LIMIT, () => mesh.get(request, signal));
+        requireReadable(`the result of ${id}`, task ?? {});
+        return task;
+      },
+      cancel: (id, descendants) =>
+        withRetries(signal, NO_LIMIT, () => mesh.cancel({ id, descendants })).catch(
+          ignoring("already_ended"),
+        ),
+      descendants: (taskId, cursor) =>
+        this.#listRelated({ ...parent, taskId }, { relation: "descendants", cursor }, signal),
+      steps: (id) =>
+        withRetries(signal, NO_LIMIT, () => mesh.listSteps({ id, fence: 0, cursor: "" }, signal)),
+    };
+  }
+
   async #findChild(
     parent: RequestingTask,
     id: string,
     signal: AbortSignal,
   ): Promise<ExistingChild | null> {
     const request = { id, waitMs: 0, linearizable: false, minIndex: this.#minIndex(parent) };
+    // A token that may submit a child need not be allowed to read it.
     const child = await unlessRemoved(signal, NO_LIMIT, () =>
       this.#mesh.get(request, signal),
-    ).catch((error: unknown) => {
-      // A token that may submit a child need not be allowed to read it.
-      if (toProblem(error).code !== "forbidden") throw error;
-    });
+    ).catch(ignoring("forbidden"));
     if (child === undefined || child.payloadHidden === true || child.unopened !== undefined)
       return null;
     return { digest: shortDigest(child.data), createdAtMs: child.createdAtMs };
@@ -437,6 +482,12 @@ async function unlessRemoved<T>(
   }
 }
 
+function ignoring(code: string): (error: unknown) => undefined {
+  return (error) => {
+    if ((error instanceof RefusedError ? error : toProblem(error)).code !== code) throw error;
+  };
+}
+
 /** NaN, Infinity and invalid dates arrive as null, and must not be mistaken for omitted options. */
 function rejectNull(field: string, value: unknown): unknown {
   if (value === null)
@@ -447,7 +498,7 @@ function rejectNull(field: string, value: unknown): unknown {
 /** @throws RefusedError "invalid_field" */
 function childSubmissionOf(
   parent: RequestingTask,
-  { type, dataJson, optionsJson, child }: ChildRequest,
+  { type, dataJson, optionsJson, child, isInvoked }: ChildRequest,
 ) {
   const { runAt, isDefined, ...options } = JSON.parse(optionsJson, rejectNull) as SubmitOptions & {
     readonly isDefined?: true;
@@ -466,6 +517,7 @@ function childSubmissionOf(
     id,
     parent: parent.taskId,
     parentFence: parent.fence,
+    requiresParentAttempt: isInvoked,
     acceptsUnknownType: isDefined,
   };
 }

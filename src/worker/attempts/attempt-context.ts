@@ -4,6 +4,7 @@ import {
   type EventOptions,
   type HandlerContext,
   RetryAfterError,
+  type StepContext,
   type StepOptions,
 } from "./handler.js";
 import {
@@ -106,9 +107,7 @@ export class AttemptContext {
       },
       invoke: (type, data, child) =>
         run.call(`invoke "${type}"`, () =>
-          run.steps.invoke(run.mesh, { type, mayBeShared: child?.uniqueKey !== undefined }, () =>
-            run.children.prepare(type, data, child),
-          ),
+          run.steps.invoke(run.mesh, type, child, () => run.children.prepare(type, data, child)),
         ),
       patched: (name) => run.steps.patched(name),
       results: () =>
@@ -121,7 +120,7 @@ export class AttemptContext {
       iterateResults: () => run.mesh.related("dependencies", options.assignment.after.length),
       step: <Result>(
         name: string,
-        step: (signal: AbortSignal) => Result,
+        step: (context: StepContext) => Result,
         stepOptions?: StepOptions<never>,
       ) => run.call(`step ${name}`, () => run.steps.step(name, step, stepOptions)),
       sleep: (name, ms) => run.call(`sleep ${name}`, () => run.steps.sleep(name, ms)),
@@ -195,6 +194,9 @@ export class AttemptContext {
 
   #reportProgress(value: unknown): void {
     if (this.#isMuted()) return;
+    // The mesh has kept the later progress of the suspended run.
+    if (this.run.usedSteps?.workflow?.isReplaying === true && this.run.mesh.followsSuspension)
+      return;
     const progress = progressOf(value);
     if (progress.kind === "invalid") {
       if (!this.#hasWarnedOfProgress) this.#writeLine("warn", progress.warning, undefined);

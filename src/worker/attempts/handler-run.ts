@@ -137,6 +137,7 @@ export class HandlerRun implements WriterScope {
       fence: () => this.#attempt.assignment.fence,
       sendEvent: (name, value) =>
         this.#attempt.wake?.(id, this.#attempt.assignment.fence, { name, value }),
+      stopChild: (child, sparesRunning) => this.mesh.stopChild(child, sparesRunning),
       task: {
         id,
         type,

@@ -75,11 +75,11 @@ export interface HandlerContext {
   readonly submit: (type: string, data?: unknown, options?: ChildOptions) => Promise<ChildTask>;
   /**
    * In a `workflow`: submits a child like `submit`, and returns its result. The task holds no slot while it
-   * waits, and the outcome is stored like that of a step.
+   * waits, and the outcome is stored like that of a step. A rollback cancels the child if it is unfinished.
    *
    * @throws ChildFailedError if the child is dead or cancelled
    */
-  readonly invoke: (type: string, data?: unknown, options?: ChildOptions) => Promise<unknown>;
+  readonly invoke: (type: string, data?: unknown, options?: InvokeOptions) => Promise<unknown>;
   /**
    * In a `workflow`: marks code that a deploy has added. It is false if the task had already passed this
    * point, and otherwise true. Each call keeps its value in every replay.
@@ -98,7 +98,7 @@ export interface HandlerContext {
    * instead. A step that is interrupted runs again. In a `workflow`, a step retries itself, and in
    * a plain handler it runs again if its error fails the attempt. Later runs get a copy of a caught
    * error; see `registerErrors`.
-   * With options, `run` gets a signal that is aborted at its timeout and when the attempt ends.
+   * With options, even `{}`, `run` gets a `StepContext`.
    *
    * @throws NonRetryableError if a plain handler has already used the name in this run, or a limit is exceeded
    */
@@ -106,7 +106,7 @@ export interface HandlerContext {
     <Result>(name: string, run: () => Result): Promise<AsJson<Awaited<Result>>>;
     <Result>(
       name: string,
-      run: (signal: AbortSignal) => Result,
+      run: (step: StepContext) => Result,
       options: StepOptions<AsJson<Awaited<NoInfer<Result>>>>,
     ): Promise<AsJson<Awaited<Result>>>;
   };
@@ -141,12 +141,28 @@ export type AsJson<Value> = Value extends Json
       ? { [Key in keyof Value]: AsJson<Value[Key]> }
       : Value;
 
+/** What the function of a step, or an undo, receives. It is also its own `signal`. */
+export interface StepContext extends AbortSignal {
+  /** Aborted at the step's timeout and when the attempt ends. */
+  readonly signal: AbortSignal;
+  /**
+   * A UUID with which a service can detect a repeated call. It stays the same across tries, crashes, deploys and
+   * retries, and changes once the step has been undone, or after a retry from a step.
+   */
+  readonly idempotencyKey: string;
+}
+
+export interface InvokeOptions<Result = unknown> extends ChildOptions {
+  /** Reverts the work of a child that has completed, as the `undo` of a step does. Not with `uniqueKey`. */
+  readonly undo?: StepOptions<Result>["undo"];
+}
+
 export interface StepOptions<Result = unknown> {
   /**
    * In a `workflow`: reverts the step if the task finally fails, is cancelled or passes its deadline. Undos run
    * in reverse order, as durable steps with the options of their steps.
    */
-  readonly undo?: ((result: Result, signal: AbortSignal) => unknown) | undefined;
+  readonly undo?: ((result: Result, step: StepContext) => unknown) | undefined;
   /** Limits each call of the function, which then fails with a `StepTimeoutError`. Default: no limit. */
   readonly timeoutMs?: number | undefined;
   /**

@@ -23,6 +23,9 @@ export type MeshRequest =
   | { readonly kind: "results"; readonly waitsOutOutage?: boolean }
   /** Requests the current state of some children. The response is one page. */
   | { readonly kind: "outcomes"; readonly ids: readonly string[] }
+  | StopRequest
+  /** Retries a child that a rollback has cancelled, unless that has already happened. */
+  | { readonly kind: "resume"; readonly id: string }
   | RelatedRequest
   | { readonly kind: "childCounts"; readonly relation: DescendantRelation }
   | { readonly kind: "steps"; readonly isLinearizable?: boolean }
@@ -34,6 +37,24 @@ export interface MemoryRequest {
   readonly kind: "memory";
   readonly canWait: boolean;
 }
+
+/** Cancels an invoked child for a rollback. */
+export interface StopRequest {
+  readonly kind: "stop";
+  readonly id: string;
+  /** Lets a child finish its current run, unless it can roll itself back. */
+  readonly sparesRunning: boolean;
+}
+
+export type ChildState =
+  | { readonly state: "spared" | "rolling-back" | "open-descendants" | "forbidden" }
+  /** It is cancelled: in the middle of a run, after work that nothing has undone, or without a remaining effect. */
+  | { readonly state: "interrupted" | "started" | "cancelled" }
+  | { readonly state: "completed"; readonly resultJson: string }
+  | { readonly state: "dead"; readonly error: TaskResult["error"] }
+  | { readonly state: "rollback-failed"; readonly failedId: string };
+
+export type StoppedChild = ChildState & Pick<TaskResult, "id" | "type">;
 
 export type DescendantRelation = "children" | "descendants";
 
@@ -69,8 +90,10 @@ export interface ChildRequest {
   readonly optionsJson: string;
   /** Distinguishes the child from the handler's other children of its type. It is the same in every attempt. */
   readonly child: string;
-  /** An earlier run submitted the child, so only its ID is needed. */
+  /** Only the child's ID is needed, as if an earlier run had submitted it. */
   readonly exists?: true;
+  /** The child must not arrive after the attempt has ended, because a rollback could miss it. */
+  readonly isInvoked?: boolean;
   /** Retry for as long as the attempt lasts. A workflow must not act on an error that a replay would not get. */
   readonly waitsOutOutage?: boolean;
 }
@@ -117,6 +140,7 @@ export type MeshResponse =
       /** The fence of the previous run if it was suspended, or else 0. Undefined from an older node. */
       readonly suspendedFence?: number | undefined;
     }
+  | { readonly kind: "stopped"; readonly child: StoppedChild }
   | { readonly kind: "recorded" }
   | { readonly kind: "waited" }
   | {
@@ -158,6 +182,8 @@ interface PendingRequest {
 }
 
 export class MeshRequests implements StepStore {
+  /** Whether the task's previous run was suspended. It is known once the steps have been read. */
+  followsSuspension = false;
   readonly #stopOrder: StopOrder;
   readonly #sendRequest: (request: MeshRequest) => Promise<MeshResponse>;
   readonly #track: TrackRequest;
@@ -188,6 +214,14 @@ export class MeshRequests implements StepStore {
     return { id };
   }
 
+  async stopChild(id: string, sparesRunning: boolean): Promise<StoppedChild> {
+    return (await this.#request("stopped", { kind: "stop", id, sparesRunning })).child;
+  }
+
+  resumeChild(id: string): Promise<unknown> {
+    return this.#request("submitted", { kind: "resume", id });
+  }
+
   async existing(
     type: string,
     children: readonly string[],
@@ -200,9 +234,10 @@ export class MeshRequests implements StepStore {
   }
 
   async list(isLinearizable = false): Promise<readonly StoredStep[]> {
-    return (
-      await this.#request("steps", { kind: "steps", ...(isLinearizable && { isLinearizable }) })
-    ).steps;
+    const request = { kind: "steps", ...(isLinearizable && { isLinearizable }) } as const;
+    const { steps, suspendedFence = 0 } = await this.#request("steps", request);
+    this.followsSuspension ||= suspendedFence > 0;
+    return steps;
   }
 
   async record(step: NewStep): Promise<void> {
@@ -210,7 +245,6 @@ export class MeshRequests implements StepStore {
       await this.#request("recorded", { kind: "record", step });
     } catch (cause) {
       if (!(cause instanceof MeshRequestError)) throw cause;
-      if (cause.code === "already_ended") throw new AttemptAborted("superseded");
       const isUnsupported = cause.code === "not_upgraded" || cause.field === "kind";
       if (step.kind === StepKind.UNDOABLE && isUnsupported)
         throw new Error("ctx.step: undo needs mesh version 7; upgrade every node first", { cause });
@@ -266,6 +300,8 @@ export class MeshRequests implements StepStore {
     signal.throwIfAborted();
     const response = await this.#track(() => this.#enqueue(request));
     signal.throwIfAborted();
+    if (response.kind === "refused" && response.code === "already_ended")
+      throw new AttemptAborted("superseded");
     if (response.kind === "refused") throw new MeshRequestError(response);
     if (isResponseOfKind(kind, response)) return response;
     throw new Error(`a request for ${kind} received a response of kind ${response.kind}`);

@@ -311,29 +311,36 @@ const MIN_ELEMENT_LENGTH = 2;
 
 /** Whether the value's JSON is certain to exceed `maxLength`. Objects with `toJSON` are not inspected. */
 function isLongerThan(value: unknown, maxLength: number): boolean {
-  return remainingAfter(value, maxLength, 0) < 0;
+  return remainingAfter(value, maxLength, [], 0) < 0;
 }
 
-/** How many of `budget` characters remain after the value. Negative if it does not fit. */
-function remainingAfter(value: unknown, budget: number, depth: number): number {
+/** How many of `budget` characters remain after the value. Negative if it does not fit, and NaN for a cycle. */
+function remainingAfter(value: unknown, budget: number, path: unknown[], depth: number): number {
   if (typeof value === "string") return budget - value.length;
   if (typeof value !== "object" || value === null || depth > MAX_JSON_DEPTH) return budget;
   if (ArrayBuffer.isView(value)) return budget - elementCountOf(value) * MIN_ELEMENT_LENGTH;
+  for (let at = 0; at < depth; at += 1) if (path[at] === value) return NaN;
+  path[depth] = value;
   if (Array.isArray(value))
-    return remainingAfterList(value, budget - value.length * MIN_ELEMENT_LENGTH, depth);
+    return remainingAfterList(value, budget - value.length * MIN_ELEMENT_LENGTH, path, depth);
   if (typeof Reflect.get(value, "toJSON") === "function") return budget;
   const names = keys(value);
   let remaining = budget;
   for (let at = 0; at < names.length && remaining >= 0; at += 1) {
-    remaining = remainingAfter(Reflect.get(value, names[at] ?? ""), remaining, depth + 1);
+    remaining = remainingAfter(Reflect.get(value, names[at] ?? ""), remaining, path, depth + 1);
   }
   return remaining;
 }
 
-function remainingAfterList(list: readonly unknown[], budget: number, depth: number): number {
+function remainingAfterList(
+  list: readonly unknown[],
+  budget: number,
+  path: unknown[],
+  depth: number,
+): number {
   let remaining = budget;
   for (let at = 0; at < list.length && remaining >= 0; at += 1)
-    remaining = remainingAfter(list[at], remaining, depth + 1);
+    remaining = remainingAfter(list[at], remaining, path, depth + 1);
   return remaining;
 }
 

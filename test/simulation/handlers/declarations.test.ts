@@ -38,7 +38,7 @@ describe("undo", () => {
     expect(await task.retry()).toMatchObject(deadWith("ship failed"));
     expect(done.splice(0)).toEqual(["book", "charge", "refund payment", "unbook"]);
     expect(await task.retry()).toMatchObject(COMPLETED);
-    expect([done, task.notices]).toEqual([["book", "charge", "ship"], []]);
+    expect([done, task.notices]).toEqual([["book", "charge", "ship"], ["undone-result:charge"]]);
   });
 
   test("leaves nothing booked or charged, whenever the task is cancelled", async () => {
@@ -264,7 +264,7 @@ describe("undo", () => {
 
     test.for([
       ["reports a step that may have used one", () => ["R-10", 12], 1, ["kept-result:label"]],
-      ["reports nothing if the result is the same again", String, 0, []],
+      ["reports a result that is the same again", String, 0, ["undone-result:reserve"]],
     ] as const)("%s", async ([, label, step, notices]) => {
       const { task } = await retried(label, step);
 

@@ -1,6 +1,8 @@
 // Simulates one task in a mesh, under the virtual clock. Its worker can crash, stall and shut down, and the
 // task can time out or be cancelled.
 import { StepKind, StepStatus, type Suspension } from "../../../src/gen/mesh/v1/steps.js";
+import { AttemptOutcome, Task, TaskStatus } from "../../../src/gen/mesh/v1/task.js";
+import { type ChildCalls, stopChild } from "../../../src/worker/agent/child-control.js";
 import type {
   HandlerContext,
   TaskHandler,
@@ -49,12 +51,17 @@ const HOP_MS = 2;
 const TAKEOVER_MS = 1_000;
 const PROVISIONAL_MS = 60_000;
 const CHILD_MS = 700;
+const STATUSES = {
+  running: TaskStatus.RUNNING,
+  completed: TaskStatus.COMPLETED,
+  dead: TaskStatus.DEAD,
+  cancelled: TaskStatus.CANCELLED,
+};
 let processCount = 0;
 
 class WorkerProcess implements Process {
   isAlive = true;
-  /** Suspended runs are stored by task ID and must not outlive their process, so each process uses a new ID. */
-  readonly taskId = `task-${(processCount += 1)}`;
+  readonly number = (processCount += 1);
   readonly thread = new ThreadRuns();
   readonly native = (ms: number): Promise<void> =>
     new Promise((resolve) => startNativeTimer(ms, resolve, () => this.isAlive));
@@ -94,6 +101,12 @@ export class SimulatedTask {
   options: WorkflowOptions = {};
   /** The kinds of the requests that the mesh has received. */
   readonly requests: string[] = [];
+  /** Set it if the task needs the same ID in every process. */
+  id: string | undefined;
+  /** Creates a child that runs on the same worker. Default: a child returns its data after a fixed time. */
+  createChild: ((type: string, data: unknown) => SimulatedTask) | undefined;
+  readonly childTasks = new Map<string, SimulatedTask>();
+  readonly progress: (number | undefined)[] = [];
   isChildDead = (_id: string) => false;
   readonly worker: Worker;
   eventValue = (_name: string) => "true";
@@ -114,6 +127,9 @@ export class SimulatedTask {
   readonly #eventValues = new Map<string, string>();
   /** During a rollback: the outcome that follows it. */
   #afterRollback: AttemptResult | undefined;
+  #parent: SimulatedTask | undefined;
+  readonly #cancelledChildren = new Set<string>();
+  #lastOutcome: AttemptOutcome | undefined;
   #isPending = false;
   #running: { readonly fence: number; readonly order: StopOrder } | undefined;
   #suspended: { readonly suspension: Suspension; readonly atMs: number } | undefined;
@@ -137,14 +153,36 @@ export class SimulatedTask {
     return this.outcome;
   }
 
+  /** Lets the functions finish that have outlived their attempts. */
+  idle(ms: number): Promise<void> {
+    let isOver = false;
+    startTimer(ms, () => (isOver = true));
+    return runUntil(() => isOver, Infinity);
+  }
+
   /** An operator's retry of the dead or cancelled task. */
-  retry({ failed = false } = {}): Promise<AttemptResult | undefined> {
+  retry({ failed = false, fromStep = "" } = {}): Promise<AttemptResult | undefined> {
+    if (fromStep !== "") this.#discardFrom(fromStep);
+    this.#revive(failed);
+    return this.finish();
+  }
+
+  #discardFrom(step: string): void {
+    const names = [step, `taskmesh:failed:1:${step}`];
+    const discarded = this.records.splice(
+      this.records.findIndex(({ name }) => names.includes(name)),
+    );
+    this.records.push(...discarded.filter(({ name }) => /^taskmesh:(undone|notice):/.test(name)));
+    this.#afterRollback = undefined;
+    this.#mark("retried");
+  }
+
+  #revive(failed: boolean): void {
     this.outcome = undefined;
     this.isCancelled = false;
     this.#attempt = 1;
     if (this.#afterRollback !== undefined) this.#mark("continued");
     else if (failed) this.#mark("rerun");
-    return this.finish();
   }
 
   /** Such as `shared-name:draft`. */
@@ -179,6 +217,7 @@ export class SimulatedTask {
 
   #loseAttempt(): void {
     if (this.#running === undefined) return;
+    this.#lastOutcome = AttemptOutcome.LOST;
     this.#running = undefined;
     this.#suspendedFence = 0;
     startTimer(TAKEOVER_MS, () => this.#assign());
@@ -187,6 +226,7 @@ export class SimulatedTask {
   /** The worker stays alive, and its handler continues. */
   #cancel(): void {
     if (this.#afterRollback !== undefined) return;
+    if (this.#running) this.#lastOutcome = AttemptOutcome.CANCELLED;
     this.#running?.order.request("cancelled");
     this.#running = this.#suspended = undefined;
     this.#suspendedFence = 0;
@@ -194,9 +234,12 @@ export class SimulatedTask {
     this.#assignPending();
   }
 
+  get #hasUndos(): boolean {
+    return this.records.some(({ name }) => name.startsWith("taskmesh:undoable:"));
+  }
+
   #startRollback(outcome: AttemptResult): boolean {
-    const isUndoable = this.records.some(({ name }) => name.startsWith("taskmesh:undoable:"));
-    if (!isUndoable || this.#afterRollback !== undefined) return false;
+    if (!this.#hasUndos || this.#afterRollback !== undefined) return false;
     this.#afterRollback = outcome;
     this.#attempt = 1;
     this.#mark("rollback");
@@ -248,12 +291,15 @@ export class SimulatedTask {
     const { process } = this.worker;
     this.#startedAtMs = now();
     order.onRequested(() => running === this.#running && this.stopped.set(order, undefined));
-    const taskId = `${process.taskId}-${tasks.indexOf(this)}`;
+    // Suspended runs are stored by task ID and must not outlive their process. Another ID or priority prevents that.
+    const taskId = this.id ?? `task-${process.number}-${tasks.indexOf(this)}`;
     const sendRequest = async (request: MeshRequest): Promise<MeshResponse> => {
       if (!process.isAlive) await process.io(0);
+      if (request.kind === "submit" && request.exists && this.isWorkflow)
+        return { kind: "submitted", id: `${request.type} ${request.child}` };
       await sleep(HOP_MS);
       if (this.#isDown("requests")) await sleep((this.outage?.toMs ?? 0) - now());
-      const response = this.#respond(request, running === this.#running);
+      const response = await this.#respond(request, running === this.#running);
       if (this.#isDown("responses")) await sleep((this.outage?.toMs ?? 0) - now());
       await process.io(HOP_MS);
       return response;
@@ -271,13 +317,18 @@ export class SimulatedTask {
       thread: process.thread,
       assignment: assignmentOf("job", {
         taskId,
+        priority: process.number,
         fence,
         attempt: this.#attempt,
         maxAttempts: this.maxAttempts,
         ...(this.timeoutMs > 0 && { timeoutMs: this.timeoutMs }),
         resumed: fence > 1,
       }),
-      listener: { progress: () => undefined, line: () => undefined, sendRequest },
+      listener: {
+        progress: (percent) => this.progress.push(percent),
+        line: () => undefined,
+        sendRequest,
+      },
       wake: (_, target, event) =>
         void process
           .io(HOP_MS)
@@ -294,6 +345,7 @@ export class SimulatedTask {
       if (running !== this.#running) return;
       this.#running = undefined;
       this.#report(result);
+      if (this.#parent) this.#parent.#resumeIfDue();
       if (order.isDraining) this.#exitProcess();
       this.#assignPending();
     });
@@ -301,6 +353,8 @@ export class SimulatedTask {
 
   #report(result: AttemptResult): void {
     this.history.push(result);
+    this.#lastOutcome =
+      result.kind === "suspended" ? AttemptOutcome.SUSPENDED : AttemptOutcome.FAILED;
     this.slotMs += now() - this.#startedAtMs;
     this.#suspendedFence = result.kind === "suspended" ? this.#fence : 0;
     const failure = result.kind === "failure" ? result.failure : undefined;
@@ -339,10 +393,8 @@ export class SimulatedTask {
     };
     const dueMs = Math.min(
       suspended.atMs + snoozeMs,
-      children ? Math.max(0, ...this.children.values()) + CHILD_MS : Infinity,
-      ...events.map(
-        (name) => (this.children.get(name.replace("taskmesh:child:", "")) ?? Infinity) + CHILD_MS,
-      ),
+      children ? Math.max(0, ...[...this.children.keys()].map((id) => this.#endOf(id))) : Infinity,
+      ...events.map((name) => this.#endOf(name.replace("taskmesh:child:", ""))),
       ...sleeps.map((name) => dueAtOf(StepKind.SLEEP, name)),
       ...events.map((name) => this.#events.get(name) ?? dueAtOf(StepKind.EVENT, name)),
     );
@@ -354,12 +406,23 @@ export class SimulatedTask {
     });
   }
 
-  #respond(request: MeshRequest, isCurrent: boolean): MeshResponse {
+  async #respond(request: MeshRequest, isCurrent: boolean): Promise<MeshResponse> {
     if (!isCurrent) return rejection("already_ended");
     this.requests.push(request.kind);
     if (request.kind === "outcomes" || request.kind === "related") {
       const ids = request.kind === "outcomes" ? request.ids : [...this.children.keys()];
       return { kind: "related", results: ids.map((id) => this.#outcomeOf(id)), nextCursor: "" };
+    }
+    if (request.kind === "stop") {
+      const child = await stopChild(this.#childCalls, "parent", request);
+      return { kind: "stopped", child: { ...child, id: request.id } };
+    }
+    if (request.kind === "resume") {
+      const child = this.childTasks.get(request.id);
+      if (child && this.#statusOf(request.id) === "cancelled") child.#revive(false);
+      if (child) child.#assign();
+      this.#cancelledChildren.delete(request.id);
+      return { kind: "submitted", id: request.id };
     }
     if (request.kind === "record") {
       const isUndoable = request.step.kind === StepKind.UNDOABLE;
@@ -375,6 +438,12 @@ export class SimulatedTask {
       if (request.exists !== true && !this.children.has(id)) {
         this.children.set(id, now());
         this.childData.set(id, request.dataJson);
+        const child = this.createChild?.(request.type, JSON.parse(request.dataJson));
+        if (child !== undefined) {
+          this.childTasks.set(id, Object.assign(child, { id: `${this.id} ${id}` }));
+          child.#parent = this;
+          child.#assign();
+        }
       }
       return { kind: "submitted", id };
     }
@@ -407,12 +476,68 @@ export class SimulatedTask {
     return { kind: "steps", steps, suspendedFence: this.#suspendedFence };
   }
 
-  /** A child returns its data. */
-  #outcomeOf(id: string) {
-    const isRunning = now() < (this.children.get(id) ?? 0) + CHILD_MS;
-    const status = isRunning ? "running" : this.isChildDead(id) ? "dead" : "completed";
-    return { id, type: "", status, error: null, resultJson: this.childData.get(id) ?? "" } as const;
+  #endOf(id: string): number {
+    const child = this.childTasks.get(id);
+    if (child !== undefined) return (child.outcome ?? child.isCancelled) ? 0 : Infinity;
+    return this.#cancelledChildren.has(id) ? 0 : (this.children.get(id) ?? Infinity) + CHILD_MS;
   }
+
+  #statusOf(id: string) {
+    const child = this.childTasks.get(id);
+    if (now() < this.#endOf(id)) return "running";
+    if (child?.isCancelled || child?.outcome === CANCELLED || this.#cancelledChildren.has(id))
+      return "cancelled";
+    return child?.outcome?.kind === "failure" || this.isChildDead(id) ? "dead" : "completed";
+  }
+
+  #outcomeOf(id: string) {
+    const { outcome } = this.childTasks.get(id) ?? {};
+    const resultJson = outcome?.kind === "result" ? outcome.json : (this.childData.get(id) ?? "");
+    return { id, type: "", status: this.#statusOf(id), error: null, resultJson } as const;
+  }
+
+  /** A child as the mesh reports it. */
+  #viewOf(id: string): Task {
+    const [child, { status, resultJson }] = [this.childTasks.get(id), this.#outcomeOf(id)];
+    const view = {
+      ...Task.decode(new Uint8Array()),
+      id,
+      type: id.replace(/ .*/, ""),
+      parent: "parent",
+      result: resultJson,
+    };
+    view.status = STATUSES[status];
+    if (child === undefined) return view;
+    if (status === "running" && !child.#running) view.status = TaskStatus.SCHEDULED;
+    const state = child.#afterRollback
+      ? child.outcome
+        ? "failed"
+        : "active"
+      : child.#hasUndos && ["dead", "cancelled"].includes(status) && "finished";
+    return {
+      ...view,
+      hasUndos: child.#hasUndos,
+      rollback: state ? { state } : undefined,
+      history: child.#lastOutcome === undefined ? [] : [{ outcome: child.#lastOutcome }],
+    } as Task;
+  }
+
+  readonly #childCalls: ChildCalls = {
+    get: (id) => Promise.resolve(this.children.has(id) ? this.#viewOf(id) : undefined),
+    cancel: (id) => {
+      const child = this.childTasks.get(id);
+      if (child) child.#cancel();
+      else this.#cancelledChildren.add(id);
+      return Promise.resolve();
+    },
+    descendants: () => Promise.reject(new Error("simulated children have no descendants")),
+    steps: (id) => {
+      const steps = this.childTasks
+        .get(id)
+        ?.records.filter(({ name }) => !/^taskmesh:(?!failed:)/.test(name));
+      return Promise.resolve({ steps, failures: [] } as never);
+    },
+  };
 
   #stepAt(position: number): StoredStep {
     const { kind, name, value, fence, atMs, durationMs } = this.records[

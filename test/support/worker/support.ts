@@ -24,6 +24,8 @@ export const NO_ACCESS: MeshAccess = {
   sendEvent: notCalled,
   listSteps: notCalled,
   listResults: notCalled,
+  cancel: notCalled,
+  retry: notCalled,
 };
 
 /** Registers types that run in the node's own thread. */

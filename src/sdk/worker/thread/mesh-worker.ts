@@ -411,6 +411,8 @@ export class MeshWorker {
         submit: (request, signal) => this.#openClient().submit(request, signal),
         recordSteps: (request) => this.#openClient().recordSteps(request),
         sendEvent: (request) => this.#openClient().call("sendEvent", request),
+        cancel: (request) => this.#openClient().call("cancelTask", request),
+        retry: (request) => this.#openClient().call("retryTask", request),
         listSteps: (request, signal) =>
           this.#openClient().call("listTaskSteps", request, { signal }),
         listResults: (request, signal) =>

@@ -3,11 +3,12 @@
 import { warnAboutJsonLoss } from "../../../contract/task-types/warnings.js";
 import { StepKind, type Suspension } from "../../../gen/mesh/v1/steps.js";
 import { NonRetryableError } from "../handler.js";
+import type { StoppedChild } from "../mesh-requests.js";
 import { OpenWaits } from "../steps/open-waits.js";
 import { PendingCalls } from "../steps/pending-calls.js";
 import { type ThreadRun, ThreadRuns } from "../steps/thread-runs.js";
 import { monotonicMs, setImmediate } from "../real-time.js";
-import { type StepFunction, StepFunctions } from "../steps/step-function.js";
+import { idempotencyKeyOf, type StepFunction, StepFunctions } from "../steps/step-function.js";
 import { StepLog, type StepStore, type StoredStep } from "../steps/step-log.js";
 import { type OpenWait, Suspender } from "../steps/suspender.js";
 import { serializeResult, type StepDefaults, type StepPolicy } from "../steps/step-arguments.js";
@@ -83,6 +84,8 @@ export interface RunOptions {
   readonly fence?: () => number;
   /** Sends an event to the task, even after the attempt has ended. */
   readonly sendEvent?: (name: string, value: string) => void;
+  /** Omitted in a unit test, whose children finish immediately. */
+  readonly stopChild?: (id: string, sparesRunning: boolean) => Promise<StoppedChild>;
   readonly hasOrderedKey?: boolean | undefined;
   /** Called before a step's error is stored. If it returns a promise that rejects, that error replaces it. */
   readonly onStepError?: (error: unknown) => Promise<unknown> | undefined;
@@ -161,6 +164,7 @@ export class RunState implements ThreadRun {
     this.errors = this.failures = new StepFailures(this.log, this.calls, this.turns);
     this.functions = new StepFunctions(
       () => store.signal,
+      (scope) => idempotencyKeyOf(options.task.id, this.log, scope),
       options.hasOrderedKey === true,
       options.onStepError,
     );
@@ -195,6 +199,10 @@ export class RunState implements ThreadRun {
 
   get type(): string {
     return this.options.task.type;
+  }
+
+  get fence(): number {
+    return this.options.fence?.() ?? 0;
   }
 
   get length(): number {
@@ -323,6 +331,7 @@ export class RunState implements ThreadRun {
     name: string,
     fn: StepFunction,
     policy: StepPolicy | undefined,
+    onReturned?: () => void,
   ): Promise<{ readonly value: string; readonly durationMs: number }> {
     const { suspender, functions, options } = this;
     const startedAtMs = monotonicMs();
@@ -331,6 +340,7 @@ export class RunState implements ThreadRun {
       policy?.timeoutMs !== undefined,
     );
     const durationMs = Math.round(monotonicMs() - startedAtMs);
+    onReturned?.();
     const value = serializeResult(name, result);
     warnAboutJsonLoss(options.task.type, "step result", result);
     return { value, durationMs };

@@ -130,6 +130,16 @@ export function validatePolicy(options: StepOptions, defaults: StepDefaults = {}
   return { timeoutMs, maxAttempts: maxAttempts ?? defaults.maxAttempts, backoffMs, undo };
 }
 
+export function checkInvokeUndo(undo: unknown, uniqueKey: string | undefined): void {
+  if (undo === undefined) return;
+  if (typeof undo !== "function")
+    throw new NonRetryableError("ctx.invoke: undo must be a function");
+  if (uniqueKey)
+    throw new NonRetryableError(
+      "ctx.invoke: undo cannot be combined with uniqueKey, because other tasks may share that child; use key instead",
+    );
+}
+
 /** How long a run keeps its slot during a backoff. Undefined if the backoff is too long for that. */
 export function backoffLingerMs(delayMs: number): number | undefined {
   return delayMs <= SHORT_BACKOFF_MS ? 1.5 * SHORT_BACKOFF_MS : undefined;
@@ -148,7 +158,9 @@ export function serializeResult(name: string, value: unknown): string {
   if (value === undefined) return "";
   const result = resultOf(value, MAX_VALUE_BYTES);
   if (result.kind === "result") return result.json;
-  const reason = result.failure.error?.message.replace("the handler's", "its");
+  const reason = result.failure.error?.message
+    .replace("the handler's", "its")
+    .replaceAll(/\s+/g, " ");
   throw new NonRetryableError(`step "${name}" cannot be stored: ${reason}`);
 }
 

@@ -1,10 +1,13 @@
-// Runs the function of a step, under its timeout.
+// Runs the function of a step, under its timeout and with its idempotency key.
 import { AsyncLocalStorage } from "node:async_hooks";
+import { createHash } from "node:crypto";
 import { setMaxListeners } from "node:events";
+import { markedName } from "../../../contract/marker-names.js";
 import { KEY_HOLD_MS } from "../../../contract/worker-protocol.js";
-import { AttemptAborted, StepTimeoutError } from "../handler.js";
+import { AttemptAborted, type StepContext, StepTimeoutError } from "../handler.js";
 import { startTimer } from "../real-time.js";
 import type { StepPolicy } from "./step-arguments.js";
+import type { StepLog } from "./step-log.js";
 import { unobserved } from "./timer-hook.js";
 
 /** The step whose function the current code was called from. */
@@ -26,15 +29,18 @@ export interface StepScope {
   onFinished?: () => unknown;
 }
 
-export type StepFunction = (signal: AbortSignal) => unknown;
+export type StepFunction = (step: StepContext) => unknown;
 
 /** A step with an undo may finish for this long after its attempt. Aborting it would leave its effect unknown. */
 export const UNDOABLE_GRACE_MS = 30_000;
+
+const MISSING_CONTEXT = /^Cannot .*'idempotencyKey'/;
 
 const scopes = new AsyncLocalStorage<StepScope>();
 
 export class StepFunctions {
   readonly #signal: () => AbortSignal;
+  readonly #keyOf: (scope: StepScope) => string;
   /** These abort the running functions that were given a signal. */
   readonly #aborts = new Set<(reason: unknown) => void>();
   /** The calls that have not returned, by step name. Undefined unless the task has an ordered or debounce key. */
@@ -44,12 +50,14 @@ export class StepFunctions {
   /** @param signal returns the attempt's signal */
   constructor(
     signal: () => AbortSignal,
+    keyOf: (scope: StepScope) => string,
     hasOrderedKey: boolean,
     onError?: (error: unknown) => Promise<unknown> | undefined,
   ) {
     this.#onError = onError;
     this.#unreturned = hasOrderedKey ? new Map() : undefined;
     this.#signal = signal;
+    this.#keyOf = keyOf;
   }
 
   get scope(): StepScope | undefined {
@@ -75,6 +83,8 @@ export class StepFunctions {
       if (scope.interruption !== undefined) throw scope.interruption;
       return result;
     } catch (error) {
+      if (policy === undefined && error instanceof TypeError && MISSING_CONTEXT.test(error.message))
+        error.message += " (pass options to ctx.step, even {}, so that its function gets the key)";
       const handling = this.#onError?.(error);
       if (handling !== undefined) await handling;
       throw error;
@@ -128,6 +138,10 @@ export class StepFunctions {
   ): Promise<unknown> {
     const { name } = scope;
     const controller = new AbortController();
+    const context = Object.defineProperties(controller.signal, {
+      signal: { value: controller.signal },
+      idempotencyKey: { value: this.#keyOf(scope) },
+    }) as StepContext;
     const attemptSignal = this.#signal();
     let stopGrace: (() => void) | undefined;
     const abort = (reason: unknown): void => {
@@ -151,7 +165,7 @@ export class StepFunctions {
             controller.abort(error);
           });
         }
-        this.#track(name, run(controller.signal)).then(resolve, reject);
+        this.#track(name, run(context)).then(resolve, reject);
       });
     } finally {
       stopTimer?.();
@@ -160,4 +174,26 @@ export class StepFunctions {
       this.#aborts.delete(abort);
     }
   }
+}
+
+export function outermostOf(scope: StepScope): StepScope {
+  return scope.parent?.isRunning === true ? outermostOf(scope.parent) : scope;
+}
+
+/**
+ * The stored name already differs for each iteration, and after an undo. An effect is also meant to happen again after
+ * a retry from a step, and once a rollback has had the operator reverse it. Changing this function would repeat the
+ * effects of unfinished steps.
+ */
+export function idempotencyKeyOf(taskId: string, log: StepLog, scope: StepScope): string {
+  const step = markedName(outermostOf(scope).name);
+  const isReversal = (position: number): boolean =>
+    position < log.lastPositionOf("rolled-back:") &&
+    log.steps[position]?.name.replace(/^\w+:reported:\d+:\d+:/, "") === step;
+  const retry = log.steps[log.lastPositionOf("retried:")]?.name ?? "";
+  const reversals = log.positionsOf("reported:").filter(isReversal).length;
+  return createHash("sha256")
+    .update(JSON.stringify([taskId, scope.name, retry, reversals]))
+    .digest("hex")
+    .replace(/^(.{8})(.{4})(.{3})(.{3})(.{12}).*/, "$1-$2-4$3-8$4-$5");
 }

@@ -10,7 +10,9 @@ import {
   type ChildrenOptions,
   type ChildTask,
   type EventOptions,
+  type InvokeOptions,
   NonRetryableError,
+  type StepContext,
   type StepOptions,
 } from "../handler.js";
 import type { WatchedWait } from "./open-waits.js";
@@ -19,8 +21,8 @@ import { monotonicMs } from "../real-time.js";
 import { type Call, isStep, labelFor, ReplayDivergedError } from "../replay/calls.js";
 import { never, type RunOptions, RunState, WORKFLOW_MARKER } from "../replay/run-state.js";
 import type { WorkflowOptions } from "../workflow/declaration.js";
-import type { PreparedRequest } from "../workflow/child-record.js";
-import type { ChildReader, InvokedChild } from "../workflow/child-results.js";
+import type { OnInvoking, PreparedRequest } from "../workflow/child-record.js";
+import type { ChildReader } from "../workflow/child-results.js";
 import { Patches } from "../workflow/patches.js";
 import { placeholderFor } from "../workflow/rollback.js";
 import { Workflow } from "../workflow/workflow.js";
@@ -31,6 +33,7 @@ import {
   validateDuration,
   validatePolicy,
   validateTimeout,
+  checkInvokeUndo,
   checkName,
   includesDescendants,
   needsWorkflowError,
@@ -107,7 +110,7 @@ export class Steps {
 
   step<Result>(
     name: string,
-    run: (signal: AbortSignal) => Result,
+    run: (step: StepContext) => Result,
     options?: StepOptions<never>,
   ): Promise<AsJson<Awaited<Result>>> {
     return this.#releasable(() => this.#step(name, run, options as StepOptions | undefined));
@@ -116,14 +119,26 @@ export class Steps {
   /** @param prepare is that of the child's submission */
   invoke(
     reader: ChildReader,
-    child: Omit<InvokedChild, "id">,
+    type: string,
+    options: InvokeOptions | undefined,
     prepare: () => PreparedRequest<ChildTask>,
   ): Promise<unknown> {
     return this.#releasable(async () => {
       const { workflow } = this;
       this.#requireBetweenSteps("invoke");
       if (workflow === undefined) throw needsWorkflowError("ctx.invoke");
-      const { id } = await this.#request(`submit "${child.type}"`, prepare);
+      const { undo, uniqueKey } = options ?? {};
+      checkInvokeUndo(undo, uniqueKey);
+      if (this.run.isInterrupted) return never();
+      const send = prepare();
+      const child = {
+        type,
+        undo,
+        slot: send.child?.slot ?? "",
+        mayBeShared: uniqueKey !== undefined,
+      };
+      const onInvoking: OnInvoking = (id) => workflow.invoked.onOpen({ ...child, id });
+      const { id } = await this.#request(`submit "${type}"`, () => send, onInvoking);
       return parseResult(await workflow.childResult(reader, { ...child, id }));
     });
   }
@@ -151,7 +166,7 @@ export class Steps {
 
   async #step<Result>(
     name: string,
-    run: (signal: AbortSignal) => Result,
+    run: (step: StepContext) => Result,
     options: StepOptions | undefined,
   ): Promise<AsJson<Awaited<Result>>> {
     if (typeof run !== "function")
@@ -252,7 +267,11 @@ export class Steps {
     return this.#releasable(() => this.#request(label, start));
   }
 
-  async #request<Value>(label: string, start: () => PreparedRequest<Value>): Promise<Value> {
+  async #request<Value>(
+    label: string,
+    start: () => PreparedRequest<Value>,
+    onInvoking?: OnInvoking,
+  ): Promise<Value> {
     const { run, workflow } = this;
     const { isInStep } = run;
     workflow?.requireLiveScope();
@@ -262,7 +281,7 @@ export class Steps {
     const { child } = send;
     const admitted = child && workflow?.admitRequest(child, !workflow.children.has(child.slot));
     if (admitted !== undefined) await admitted;
-    return isInStep ? send() : this.#sendInOrder(child?.identity ?? label, send);
+    return isInStep ? send() : this.#sendInOrder(child?.identity ?? label, () => send(onInvoking));
   }
 
   /**

@@ -4,6 +4,7 @@
 // that depends on data is recorded before its submission, because a replay with other data could not find that child.
 // A retry from a step discards the later markers, which detaches their children.
 import { createHash } from "node:crypto";
+import { childStepOf } from "../../../contract/marker-names.js";
 import type { ChildOptions } from "../../../contract/task-types/index.js";
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { AttemptAborted, type ChildTask } from "../handler.js";
@@ -11,7 +12,7 @@ import { type ChildRequest, type MeshRequests, shortDigest } from "../mesh-reque
 import { labelFor, ReplayDivergedError } from "../replay/calls.js";
 import { never, type RunState } from "../replay/run-state.js";
 import { endOfMicrotasks } from "../replay/turns.js";
-import { childRequestOf, splitChildOptions } from "../steps/step-arguments.js";
+import { childRequestOf, parseResult, splitChildOptions } from "../steps/step-arguments.js";
 import { tryIdOf } from "../steps/step-errors.js";
 import type { StepScope } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
@@ -20,13 +21,23 @@ import type { KeptResults } from "./kept-results.js";
 import type { LaterLoops } from "./later-loops.js";
 import type { Trace } from "./patches.js";
 import type { Effect } from "./recorded-path.js";
-import { isReplacedChild } from "./undo-record.js";
+import { contains } from "./retry-gaps.js";
+import {
+  cancelledStepOf,
+  findUndone,
+  isReplacedChild,
+  undoneAt,
+  type UndoneResult,
+} from "./undo-record.js";
 
 /** Keeps a marker below the size limit of a step. */
 const MAX_MARKER_ENTRIES = 1_000;
 const DIGEST_LENGTH = 16;
 
-type ChildStore = Pick<MeshRequests, "submit" | "existing">;
+type ChildStore = Pick<MeshRequests, "submit" | "existing" | "resumeChild">;
+
+/** Receives the ID of an invoked child before its submission, which waits for any marker that this writes. */
+export type OnInvoking = (id: string) => void;
 
 /** What is known about a child. Later entries of its `slot` add to earlier ones. */
 interface Entry {
@@ -64,6 +75,7 @@ interface ChildCall {
   readonly slot: string;
   readonly steps: readonly string[];
   readonly claims: Claims | undefined;
+  readonly onInvoking: OnInvoking | undefined;
   /** The calls that precede it. */
   readonly series: Series | undefined;
 }
@@ -75,7 +87,9 @@ export interface Submission extends Required<Effect> {
 }
 
 /** Sends a request of the handler. A workflow's submission also names its child. */
-export type PreparedRequest<Value> = (() => Promise<Value>) & { readonly child?: Submission };
+export type PreparedRequest<Value> = ((onInvoking?: OnInvoking) => Promise<Value>) & {
+  readonly child?: Submission;
+};
 
 export class ChildRecord {
   /** The markers of the children outside steps. */
@@ -99,6 +113,9 @@ export class ChildRecord {
   readonly #lastInStep = new Map<string, number>();
   readonly #reached = new Set<string>();
   readonly #ambiguousSteps = new Set<string>();
+  /** By slot: the IDs in its `invoked:` markers, and the position of its last entry. */
+  readonly #invoked = new Map<string, string[]>();
+  readonly #recordedAt = new Map<string, number>();
   readonly #unwritten: Marker[] = [];
   #lastClaimed = -1;
   /** Keeps submissions in call order, although only some wait for a write. */
@@ -126,6 +143,10 @@ export class ChildRecord {
       if (name === undefined) this.traces.push({ position, fence, isReached });
       else this.#lastInStep.set(`1 ${labelFor({ kind: StepKind.RUN, name })}`, position);
     }
+    for (const [id, { value }] of run.log.markers("invoked:")) {
+      const slot = String(parseResult(value));
+      this.#invoked.set(slot, [...(this.#invoked.get(slot) ?? []), id]);
+    }
   }
 
   /** The position of the next new child. */
@@ -150,6 +171,12 @@ export class ChildRecord {
 
   positionOf(slot: string): number | undefined {
     return this.positions.get(this.#entries.get(slot)?.id ?? "");
+  }
+
+  /** The results of the children that have had this slot, and were undone. */
+  undoneIn(type: string, slot: string): UndoneResult[] {
+    const ids = this.#invoked.get(slot) ?? [];
+    return ids.flatMap((id) => findUndone(this.#run.log, childStepOf(type, id)) ?? []);
   }
 
   isAmbiguousIn(step: string): boolean {
@@ -182,11 +209,16 @@ export class ChildRecord {
       request = { ...request, child: `again ${request.child}` };
       slot = digestOf(JSON.stringify([type, request.child]));
     }
+    if (this.#isReverted(type, slot)) this.#entries.delete(slot);
+    // The task may have been cancelled before it recorded this child.
+    const id = this.#run.log.isRollingBack ? this.#invoked.get(slot)?.at(-1) : undefined;
+    if (id !== undefined && !this.has(slot) && !findUndone(this.#run.log, childStepOf(type, id)))
+      this.#entries.set(slot, { slot, id });
     claims?.unclaimed.delete(slot);
     this.#reached.add(slot);
     const series = key === undefined ? undefined : this.#joinSeries(request);
-    const send = (): Promise<ChildTask> => {
-      const submission = this.#submit(store, { request, slot, steps, claims, series });
+    const send = (onInvoking?: OnInvoking): Promise<ChildTask> => {
+      const submission = this.#submit(store, { request, slot, steps, claims, series, onInvoking });
       this.submitting.add(submission);
       return submission.finally(() => this.submitting.delete(submission));
     };
@@ -204,22 +236,30 @@ export class ChildRecord {
   }
 
   async #submit(store: ChildStore, call: ChildCall): Promise<ChildTask> {
-    const { request, slot, steps } = call;
+    const { slot, steps } = call;
     let id = this.#entries.get(slot)?.id;
     if (id === undefined) {
       const identifying = this.#identify(store, call);
       await (this.#identified = unobserved
         .allSettled([this.#identified, identifying])
         .then(() => undefined));
-      await identifying;
+      const request = await identifying;
       // An abandoned run waits for the functions of its steps, so a call inside a step must settle.
       if (this.#run.isAbandoned) {
         for (const step of steps) this.#ambiguousSteps.add(step);
         return steps.length === 0 ? never() : Promise.reject(new AttemptAborted("superseded"));
       }
-      const variant = this.#entries.get(slot)?.variant;
-      const child = variant ? `${variant} ${request.child}` : request.child;
-      ({ id } = await store.submit({ ...request, child, waitsOutOutage: true }));
+      const isInvoked = call.onInvoking !== undefined;
+      try {
+        ({ id } = await store.submit({ ...request, waitsOutOutage: true, isInvoked }));
+      } catch (error) {
+        if (!(error instanceof AttemptAborted) || this.#run.options.store.signal.aborted)
+          throw error;
+        // The worker does not know yet that it has lost the task, so a fallback could still start.
+        this.#run.diverge(error);
+        return never();
+      }
+      if (undoneAt(this.#run.log, cancelledStepOf(id)) >= 0) await store.resumeChild(id);
       this.#run.log.hasProgressed = true;
       this.#add(steps, { slot, id });
     }
@@ -228,15 +268,35 @@ export class ChildRecord {
   }
 
   /** Resolves once every later run would give the call the same child. */
-  async #identify(store: ChildStore, call: ChildCall): Promise<void> {
+  async #identify(store: ChildStore, call: ChildCall): Promise<ChildRequest> {
     const entry = this.#entries.has(call.slot) ? undefined : await this.#identityOf(store, call);
-    if (entry !== undefined && !this.#entries.has(call.slot)) {
-      this.#add(call.steps, entry);
+    const isNew = entry !== undefined && !this.#entries.has(call.slot);
+    if (isNew) this.#add(call.steps, entry);
+    const variant = this.#entries.get(call.slot)?.variant;
+    let { request } = call;
+    if (variant) request = { ...request, child: `${variant} ${request.child}` };
+    while (call.onInvoking !== undefined && !this.#run.isAbandoned) {
+      const { id } = await store.submit({ ...request, exists: true });
+      if (!(await this.#isSpent(store, request, id))) {
+        call.onInvoking(id);
+        break;
+      }
+      request = { ...request, child: `after ${request.child}` };
+    }
+    if (isNew) {
       await endOfMicrotasks();
       this.write();
     }
     this.#markWorkflow();
     await this.#run.recordRaces();
+    return request;
+  }
+
+  /** Whether a rollback has undone this child, or has cancelled it with other data. Otherwise it can continue. */
+  async #isSpent(store: ChildStore, request: ChildRequest, id: string): Promise<boolean> {
+    const { log } = this.#run;
+    if (undoneAt(log, childStepOf(request.type, id)) >= 0) return true;
+    return undoneAt(log, cancelledStepOf(id)) >= 0 && (await hasOtherData(store, request));
   }
 
   /** The entry that must precede the submission of a new child, if it needs one. */
@@ -250,9 +310,9 @@ export class ChildRecord {
         return undefined;
       }
       if (this.lastRetry === undefined) return undefined;
-      const [detached] = await store.existing(request.type, [request.child]);
-      const isChanged = detached && detached.digest !== shortDigest(request.dataJson);
-      return isChanged ? { slot, variant: dataDigestOf(request) } : { slot };
+      return (await hasOtherData(store, request))
+        ? { slot, variant: dataDigestOf(request) }
+        : { slot };
     }
     // The other calls of this turn may claim the remaining children.
     await endOfMicrotasks();
@@ -304,13 +364,28 @@ export class ChildRecord {
     return id !== undefined && isReplacedChild(this.#run.log, type, id);
   }
 
+  /** Whether an earlier rollback has undone or cancelled the slot's child. The call then counts as new. */
+  #isReverted(type: string, slot: string): boolean {
+    const { log } = this.#run;
+    const id = this.#entries.get(slot)?.id ?? this.#invoked.get(slot)?.at(-1) ?? "";
+    const from = this.#recordedAt.get(slot) ?? Infinity;
+    const to = log.isRollingBack ? log.lastPositionOf("rollback:") : Infinity;
+    return [childStepOf(type, id), cancelledStepOf(id)].some((step) =>
+      contains({ from, to }, undoneAt(log, step)),
+    );
+  }
+
   #claimsFor(type: string): Claims {
     const { scope } = this.#run.functions;
     const byType = this.#claims.get(scope ?? this) ?? new Map<string, Claims>();
     const group = digestOf(JSON.stringify([type, scope?.name]));
     const claims = byType.get(type) ?? {
       group,
-      unclaimed: new Set(this.#groups.get(group)?.filter((slot) => !this.#isReplaced(type, slot))),
+      unclaimed: new Set(
+        this.#groups
+          .get(group)
+          ?.filter((slot) => !this.#isReplaced(type, slot) && !this.#isReverted(type, slot)),
+      ),
       counts: new Map<string, number>(),
     };
     this.#claims.set(scope ?? this, byType.set(type, claims));
@@ -335,11 +410,18 @@ export class ChildRecord {
 
   #remember(entry: Entry, position: number): void {
     const { slot, group, id } = entry;
-    this.#entries.set(slot, { ...this.#entries.get(slot), ...entry });
+    // An entry without an ID starts the record of a child, also in a slot that a rollback has freed.
+    this.#entries.set(slot, { ...(id !== undefined && this.#entries.get(slot)), ...entry });
+    this.#recordedAt.set(slot, position);
     if (id !== undefined && !this.positions.has(id)) this.positions.set(id, position);
     if (group !== undefined && this.#groups.get(group)?.push(slot) === undefined)
       this.#groups.set(group, [slot]);
   }
+}
+
+async function hasOtherData(store: ChildStore, request: ChildRequest): Promise<boolean> {
+  const [stored] = await store.existing(request.type, [request.child]);
+  return Boolean(stored && stored.digest !== shortDigest(request.dataJson));
 }
 
 function digestOf(text: string): string {

@@ -1,11 +1,17 @@
 // Waits for the children of `ctx.invoke`. The calls that are checked together share one request.
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
-import { ChildFailedError, NonRetryableError, type TaskResult } from "../handler.js";
+import {
+  ChildFailedError,
+  MeshRequestError,
+  NonRetryableError,
+  type StepOptions,
+  type TaskResult,
+} from "../handler.js";
 import { never, type RunState } from "../replay/run-state.js";
 import { endOfMicrotasks } from "../replay/turns.js";
 
 /** A suspension can name a limited number of waits. The other children are noticed along with these. */
-const MAX_NAMED_CHILDREN = 500;
+export const MAX_NAMED_CHILDREN = 500;
 
 export interface ChildReader {
   outcomes(ids: readonly string[]): Promise<readonly TaskResult[]>;
@@ -16,11 +22,18 @@ export interface ChildReader {
 export interface InvokedChild {
   readonly id: string;
   readonly type: string;
+  readonly slot: string;
+  readonly undo: StepOptions["undo"];
   /** Its `uniqueKey` may have matched a task that the parent cannot wait for. */
   readonly mayBeShared: boolean;
 }
 
 type ChildOutcome = { readonly result: unknown } | { readonly error: Error };
+
+/** In a suspension, it stands for the end of that child. */
+export function childEventOf(id: string): string {
+  return `${RESERVED_STEP_PREFIX}child:${id}`;
+}
 
 export class ChildResults {
   readonly #run: RunState;
@@ -55,7 +68,7 @@ export class ChildResults {
   #nameWaits(): void {
     for (const [events, id] of this.#unnamed) {
       if (this.#namedCount >= MAX_NAMED_CHILDREN) return;
-      events.push(`${RESERVED_STEP_PREFIX}child:${id}`);
+      events.push(childEventOf(id));
       this.#namedCount += 1;
       this.#unnamed.delete(events);
     }
@@ -90,4 +103,14 @@ export class ChildResults {
     this.#batch = undefined;
     return new Map((await this.#reader.outcomes(ids)).map((one) => [one.id, one]));
   }
+}
+
+/** The mesh's advice for full step storage is to use children. */
+export function explainChildLimit(error: unknown): never {
+  const { cause } = error as Error;
+  if (!(cause instanceof MeshRequestError && cause.code === "too_many_items")) throw error;
+  throw new NonRetryableError(
+    "ctx.invoke stores each result as a step, and this task has reached its limit on their number or total size. " +
+      "Use ctx.submit, and read the results from ctx.waitForChildren, which does not store them",
+  );
 }

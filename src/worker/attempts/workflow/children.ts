@@ -16,7 +16,7 @@ import {
   findCheckpoint,
   finishedChildren,
 } from "../steps/children-wait.js";
-import type { ChildRecord } from "./child-record.js";
+import type { ChildRecord, PreparedRequest } from "./child-record.js";
 import type { LaterLoops, Recount } from "./later-loops.js";
 import { unobserved } from "../steps/timer-hook.js";
 
@@ -47,7 +47,7 @@ export class WorkflowChildren {
     this.#record = record;
   }
 
-  prepare(type: string, data: unknown, options?: ChildOptions): () => Promise<ChildTask> {
+  prepare(type: string, data: unknown, options?: ChildOptions): PreparedRequest<ChildTask> {
     return this.#record.prepare(this.#mesh, type, data, options);
   }
 

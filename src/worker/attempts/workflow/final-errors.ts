@@ -41,6 +41,11 @@ export class StaleResultError extends Error {
   override readonly name = "StaleResultError";
 }
 
+/** A step has taken effect, but its result cannot be stored. */
+export class UnstorableResultError extends Error {
+  override readonly name = "UnstorableResultError";
+}
+
 export class FinalErrors implements ErrorRules {
   /** The steps whose errors have made the task dead. */
   failedSteps: readonly string[] = [];
@@ -113,6 +118,20 @@ export class FinalErrors implements ErrorRules {
     return final;
   }
 
+  /** Stores an error that the task dies with, although the handler does not receive it. */
+  storeEnded(step: string, error: unknown): Promise<unknown> {
+    const stored = this.storeFinal(step, error, 0);
+    return unobserved.all([stored, this.#run.log.appendMarker(`ended:${this.lastId(step)}`)]);
+  }
+
+  hasFailed(step: string): boolean {
+    return this.#countOf(step) > 0;
+  }
+
+  hasFinal(step: string): boolean {
+    return this.#has("final", this.lastId(step));
+  }
+
   onReceived(error: FinalError, sequence: Sequence): void {
     const { isParallel, section, hasCombinator } = sequence.names.branches;
     const turn = sequence.turns.number;
@@ -165,6 +184,7 @@ export class FinalErrors implements ErrorRules {
       thrown instanceof ReplayDivergedError ||
       thrown instanceof StaleResultError ||
       thrown instanceof UndoFailedError ||
+      thrown instanceof UnstorableResultError ||
       this.blame.causesOf(thrown).length > 0
     );
   }

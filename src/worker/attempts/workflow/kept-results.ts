@@ -7,7 +7,7 @@ import { shellQuote } from "../../../contract/presentation.js";
 import type { RunState } from "../replay/run-state.js";
 import { StaleResultError } from "./final-errors.js";
 import { contains } from "./retry-gaps.js";
-import { generationsOf } from "./undo-record.js";
+import type { UndoneResult } from "./undo-record.js";
 
 /** A run has found a stale result. Once the task has rolled back, an operator's retry accepts all of them. */
 const STALE_MARKER = "stale";
@@ -60,8 +60,10 @@ export class KeptResults {
   }
 
   /** Called when the handler receives the result of a step. */
-  onResult(step: string, json = ""): void {
-    for (const { value = "", position, undoneAt } of generationsOf(this.#run.log, step).undone) {
+  onResult(step: string, undone: readonly UndoneResult[], json = ""): void {
+    for (const { value = "", position, undoneAt } of undone) {
+      // A service may have recognized an idempotency key, and returned what it has since reversed.
+      if (value === json && leavesOf(json).size > 0) this.#run.log.addNotice("undone-result", step);
       if (value === json) continue;
       const change = { step, from: position, to: undoneAt };
       this.#changes.push(change);

@@ -3,7 +3,7 @@
 import { AsyncResource } from "node:async_hooks";
 import { STEP_LIMITS } from "../../../contract/input/request-limits.js";
 import { StepKind, StepStatus } from "../../../gen/mesh/v1/steps.js";
-import { NonRetryableError } from "../handler.js";
+import { NonRetryableError, type StepContext } from "../handler.js";
 import { failureOf } from "../outcome.js";
 import { monotonicMs, startTimer } from "../real-time.js";
 import type { Call } from "../replay/calls.js";
@@ -18,11 +18,14 @@ import type { Outcome, Step, StepTries } from "./step-tries.js";
 import {
   type Announcement,
   announcementsIn,
+  isAccepted,
   isUndone,
   lateEventOf,
   type LateOutcome,
+  type Problem,
   undoneMarkerOf,
 } from "./undo-record.js";
+import { unstoredIn } from "./unstored-results.js";
 
 const POLL_MS = 100;
 /** Once one branch has stopped, the others get this long to reach their steps, or longer behind a limiter. */
@@ -110,12 +113,22 @@ export class Rollback {
   }
 
   /** Called for each step of the handler. Returns whether it is one to undo. */
-  collect({ name, policy: { undo, ...policy }, sequence }: Omit<Step, "run">): boolean {
+  collect({
+    name,
+    policy: { undo, ...policy },
+    sequence,
+  }: Pick<Step, "name" | "policy" | "sequence">): boolean {
     if (!this.#isCollecting || !this.#expected.has(name)) return false;
     const runUndo = async ({ value }: Result): Promise<Outcome> => {
-      const run = (signal: AbortSignal): Promise<void> =>
-        Promise.resolve(undo?.(parseResult(value), signal)).then(() => undefined);
-      const step = { name: shorten(`undo:${name}`), run, policy: this.#limit(policy), sequence };
+      const run = (context: StepContext): Promise<void> =>
+        Promise.resolve(undo?.(parseResult(value), context)).then(() => undefined);
+      const step = {
+        name: shorten(`undo:${name}`),
+        run,
+        takesContext: true,
+        policy: this.#limit(policy),
+        sequence,
+      };
       return this.#tries.find(step.name) ?? (await this.#tries.run(step, {})) ?? never();
     };
     // The undo runs in the async context of its step, which middleware may have set up.
@@ -147,8 +160,11 @@ export class Rollback {
     this.#thrown ??= thrown;
   }
 
-  /** @throws UndoFailedError, or the error with which the replay has failed */
-  async run(): Promise<void> {
+  /**
+   * @param childProblems those of the invoked children
+   * @throws UndoFailedError, or the error with which the replay has failed
+   */
+  async run(childProblems: readonly Problem[]): Promise<void> {
     const run = this.#run;
     await run.suspender.track(async () => {
       await this.#awaitReplay();
@@ -167,32 +183,50 @@ export class Rollback {
     run.sequencer?.close();
     run.sequencer = undefined;
     if (this.#names.isProvisional) this.#undos.clear();
-    const problems: string[] = [];
-    const reports: string[] = [];
+    const problems = [...childProblems, ...this.#checkUncommitted()];
     for (const [name, announcement] of this.#expected) {
       let result: Result | undefined = run.log.find(StepKind.RUN, name);
       const unknown: string[] = [];
       for (const id of this.#openTries(announcement)) {
         const late = result ?? (await this.#awaitLate(name, id));
-        if (late === "unknown") unknown.push(`reported:${id}`);
+        if (late === "unknown") unknown.push(id);
         else if (late !== "failed") result = late;
       }
-      if (result !== undefined) problems.push(...(await this.#undo(name, result)));
+      if (result !== undefined)
+        for (const text of await this.#undo(name, result)) problems.push({ text });
       else if (unknown.length > 0) {
-        reports.push(...unknown);
-        problems.push(`step "${name}" was interrupted and may have taken effect, so check it`);
+        const text = `step "${name}" was interrupted and may have taken effect, so check it, and reverse any effect`;
+        problems.push({ text, unknown });
       }
     }
     if (problems.length === 0) return;
     await this.#errors.endUnhandled();
     if (run.suspender.isEnding) return never();
-    for (const marker of reports)
-      if (!run.log.findMarker(marker)) await run.log.appendMarker(marker);
+    for (const id of problems.flatMap(({ unknown = [] }) => unknown))
+      if (!run.log.findMarker(`reported:${id}`)) await run.log.appendMarker(`reported:${id}`);
     const omitted = problems.splice(MAX_NAMED_PROBLEMS).length;
     throw new UndoFailedError(
-      `${problems.join("; ")}${omitted > 0 ? `; and ${omitted} more` : ""}. ` +
+      `${problems.map(({ text }) => text).join("; ")}${omitted > 0 ? `; and ${omitted} more` : ""}. ` +
         `To continue the rollback, run: taskmesh retry ${run.options.task.id}`,
     );
+  }
+
+  /** Reports the steps that have an undo but no result for it, although their functions have finished. */
+  #checkUncommitted(): Problem[] {
+    const [{ log }, errors] = [this.#run, this.#errors];
+    const announced = announcementsIn(log);
+    for (const name of announced.keys()) {
+      // Only the response may have been lost, which the next try would have shown.
+      const isCutShort = errors.hasFailed(name) && !errors.hasFinal(name);
+      if (isCutShort && !log.find(StepKind.RUN, name) && !this.#expected.has(name))
+        log.addNotice("unconfirmed-step", name);
+    }
+    return unstoredIn(log)
+      .filter(({ id, step }) => announced.has(step) && !isAccepted(log, id))
+      .map(({ id, step, reason }) => ({
+        text: `step "${step}" has taken effect, but its undo has no result, so reverse it (${reason})`,
+        unknown: [id],
+      }));
   }
 
   /** An undo that outlasts the task's timeout must fail by name, and let the others run. */
@@ -217,11 +251,11 @@ export class Rollback {
     const ids: string[] = [];
     for (let one: Announcement | undefined = latest; one !== undefined; one = one.previous) {
       const { id, position } = one;
-      const hasFailed = log.findMarker(`failed:${id.slice(id.indexOf(":") + 1)}`) !== undefined;
-      if (hasFailed || position < log.lastPositionOf("retried:")) break;
-      // An operator accepts an unknown outcome by retrying the task after its report.
-      const isAccepted = log.precedes(`reported:${id}`, "continued:");
-      if (!isAccepted && log.findMarker(`interrupted:${id}`) === undefined) ids.push(id);
+      const tryId = id.slice(id.indexOf(":") + 1);
+      const isOver = log.findMarker(`failed:${tryId}`) || position < log.lastPositionOf("retried:");
+      // The announcement of an invoked child has the number 0, because it is not that of a try.
+      if (isOver || tryId.startsWith("0:")) break;
+      if (!isAccepted(log, id) && log.findMarker(`interrupted:${id}`) === undefined) ids.push(id);
     }
     return ids;
   }
@@ -277,7 +311,7 @@ export class Rollback {
 
   /** Commits the result of a function that was still running when its attempt ended. */
   async #awaitLate(name: string, id: string): Promise<Result | "failed" | "unknown"> {
-    const { log, waits, options } = this.#run;
+    const { log, waits } = this.#run;
     const wait = { kind: StepKind.EVENT, name: lateEventOf(id) };
     let event = log.find(wait.kind, wait.name);
     if (event === undefined)
@@ -293,13 +327,14 @@ export class Rollback {
       });
     }
     if (event.status !== StepStatus.COMPLETED) return "unknown";
-    const { hasReturned, result } = parseResult(event.value) as LateOutcome;
+    const { hasStarted = true, hasReturned, result } = parseResult(event.value) as LateOutcome;
     if (!hasReturned) {
+      if (hasStarted || this.#errors.hasFailed(name)) log.addNotice("unconfirmed-step", name);
       await log.appendMarker(`interrupted:${id}`);
       return "failed";
     }
     const value = serializeResult(name, result);
     await log.append({ kind: StepKind.RUN, name, value, durationMs: 0 });
-    return { value, fence: options.fence?.() ?? 0 };
+    return { value, fence: this.#run.fence };
   }
 }

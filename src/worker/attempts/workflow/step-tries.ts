@@ -2,30 +2,33 @@
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
 import { StepKind, StepStatus } from "../../../gen/mesh/v1/steps.js";
 import { AttemptAborted, NonRetryableError } from "../handler.js";
-import { failureOf } from "../outcome.js";
+import { describeThrown, failureOf } from "../outcome.js";
 import { monotonicMs, startTimer } from "../real-time.js";
 import type { Call } from "../replay/calls.js";
 import { never, type RunState } from "../replay/run-state.js";
 import { backoffLingerMs, type StepPolicy } from "../steps/step-arguments.js";
-import type { StepFunction } from "../steps/step-function.js";
+import { outermostOf, type StepFunction } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
 import { unobserved } from "../steps/timer-hook.js";
 import type { ChildRecord } from "./child-record.js";
 import type { FinalError, FinalErrors } from "./final-errors.js";
 import type { Sequence } from "./sequence.js";
 import { announceTry } from "./undo-record.js";
+import { storeUnstored, unstorableError } from "./unstored-results.js";
 
 export interface Step {
   readonly name: string;
   readonly run: StepFunction;
   readonly policy: StepPolicy;
+  /** Otherwise the function gets no argument. */
+  readonly takesContext: boolean;
   readonly sequence: Sequence;
 }
 
 export type Outcome = FinalError | Pick<StoredStep, "value" | "position">;
 
 type Tried = { readonly durationMs: number } & (
-  { readonly value: string } | { readonly error: unknown }
+  { readonly value: string } | { readonly error: unknown; readonly hasReturned: boolean }
 );
 
 export class StepTries {
@@ -69,7 +72,10 @@ export class StepTries {
       try {
         next = await this.#store(step, call, tried, attempt);
       } finally {
-        if (next === undefined) sendLate?.("value" in tried ? tried.value : undefined);
+        // Without a report, a rollback treats the outcome as unknown.
+        if (next === undefined && "value" in tried) sendLate?.(tried.value);
+        else if (next === undefined && "error" in tried && !tried.hasReturned)
+          sendLate?.(undefined);
       }
       if (typeof next !== "number") return next;
       const delayMs = next;
@@ -80,13 +86,15 @@ export class StepTries {
     }
   }
 
-  async #try({ name, run: fn, policy }: Step): Promise<Tried> {
+  async #try({ name, run: fn, policy, takesContext }: Step): Promise<Tried> {
+    let hasReturned = false;
     const startedAtMs = monotonicMs();
     try {
       this.#run.options.store.signal.throwIfAborted();
-      return await this.#run.callFunction(name, fn, policy);
+      const onReturned = (): boolean => (hasReturned = true);
+      return await this.#run.callFunction(name, fn, takesContext ? policy : undefined, onReturned);
     } catch (error) {
-      return { error, durationMs: Math.round(monotonicMs() - startedAtMs) };
+      return { error, hasReturned, durationMs: Math.round(monotonicMs() - startedAtMs) };
     }
   }
 
@@ -102,13 +110,19 @@ export class StepTries {
       // The function may have caught the error of an ambiguous child.
       if (this.#children.isAmbiguousIn(name)) return undefined;
       call.isSettling = true;
-      const position = await run.log.append({ kind: StepKind.RUN, name, ...tried });
-      const result = { value: tried.value, position };
-      if (scope !== undefined) this.#nestedResults.set(name, result);
-      return result;
+      try {
+        const position = await run.log.append({ kind: StepKind.RUN, name, ...tried });
+        const result = { value: tried.value, position };
+        if (scope !== undefined) this.#nestedResults.set(name, result);
+        return result;
+      } catch (error) {
+        if (!(error instanceof NonRetryableError)) throw error;
+        return this.#stopUnstored(step, error);
+      }
     }
     const { error, durationMs } = tried;
     run.options.store.signal.throwIfAborted();
+    if (tried.hasReturned) return this.#stopUnstored(step, error);
     // The enclosing step may have timed out, and started another try.
     if (run.isInterrupted || scope?.isRunning === false) return undefined;
     if (run.suspender.isEnding) {
@@ -126,6 +140,16 @@ export class StepTries {
     if (scope === undefined) writes.push(run.log.append({ ...sleep, durationMs: delayMs }));
     await unobserved.all(writes);
     return delayMs;
+  }
+
+  /** The handler must not receive this error, because a fallback would add a second effect. */
+  async #stopUnstored({ name, sequence: { scope } }: Step, error: unknown): Promise<undefined> {
+    const run = this.#run;
+    await unobserved.all([
+      this.#errors.storeEnded(name, error),
+      storeUnstored(run, scope ? outermostOf(scope).name : name, error),
+    ]);
+    if (!run.suspender.isEnding) run.diverge(unstorableError(run, describeThrown(error)));
   }
 
   /** Undefined if the error is final. Retrying after that of a nested step would multiply its attempts. */

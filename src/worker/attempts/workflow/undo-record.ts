@@ -1,5 +1,5 @@
 // The markers of steps that have an undo. See docs/reference/worker-protocol.md.
-import { childStepOf } from "../../../contract/marker-names.js";
+import { childStepOf, markedName } from "../../../contract/marker-names.js";
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import type { RunState } from "../replay/run-state.js";
@@ -21,8 +21,21 @@ export interface UndoneResult extends StoredStep {
   readonly undoneAt: number;
 }
 
+/** Why a rollback cannot report success. */
+export interface Problem {
+  readonly text: string;
+  /** The IDs of outcomes that only the operator can check and reverse. */
+  readonly unknown?: readonly string[];
+}
+
+/** The operator confirms that by retrying the task after the report. */
+export function isAccepted(log: StepLog, id: string): boolean {
+  return log.precedes(`reported:${id}`, "continued:");
+}
+
 /** The value of the event with which a try reports its outcome after its attempt has ended. */
 export interface LateOutcome {
+  readonly hasStarted?: false;
   readonly hasReturned: boolean;
   readonly result?: unknown;
 }
@@ -32,11 +45,11 @@ export interface LateOutcome {
  * @returns a function that reports the JSON result of such a try, or undefined if it has failed
  */
 export async function announceTry(
-  { log, options }: RunState,
+  { log, options, fence }: RunState,
   step: string,
   tryId: string,
 ): Promise<(value: string | undefined) => void> {
-  const id = `${options.fence?.() ?? 0}:${tryId}`;
+  const id = `${fence}:${tryId}`;
   const sendLate = (value: string | undefined): void => {
     const result = value ? `,"result":${value}` : "";
     options.sendEvent?.(lateEventOf(id), `{"hasReturned":${value !== undefined}${result}}`);
@@ -45,7 +58,7 @@ export async function announceTry(
   try {
     await log.append({ kind: StepKind.UNDOABLE, name, value: JSON.stringify(step), durationMs: 0 });
   } catch (error) {
-    sendLate(undefined);
+    options.sendEvent?.(lateEventOf(id), JSON.stringify({ hasStarted: false, hasReturned: false }));
     throw error;
   }
   return sendLate;
@@ -70,8 +83,26 @@ export function undoneMarkerOf({ name, fence }: Pick<StoredStep, "name" | "fence
   return `undone:${tryIdOf(name, fence)}`;
 }
 
+/** Stands for a child in the `undone:` marker which shows that a rollback has cancelled it. */
+export function cancelledStepOf(id: string): string {
+  return `cancelled:${id}`;
+}
+
+const undonePositions = new WeakMap<StepLog, ReadonlyMap<string, number>>();
+
+/** The position of a step's last `undone:` marker, or -1. */
+export function undoneAt(log: StepLog, step: string): number {
+  const positions =
+    undonePositions.get(log) ??
+    new Map(
+      Array.from(log.markers("undone:"), ([id, one]) => [id.replace(/^\d+:/, ""), one.position]),
+    );
+  undonePositions.set(log, positions);
+  return positions.get(markedName(step)) ?? -1;
+}
+
 /** The result of a step that an earlier rollback has undone. The active one still replays the steps that it undoes. */
-function findUndone(log: StepLog, name: string): UndoneResult | undefined {
+export function findUndone(log: StepLog, name: string): UndoneResult | undefined {
   const result = log.find(StepKind.RUN, name);
   const marker = result && log.findMarker(undoneMarkerOf(result));
   if (result === undefined || marker === undefined) return undefined;

@@ -5,16 +5,26 @@ import { AttemptAborted, NonRetryableError, type StepOptions } from "../handler.
 import { shortDigest } from "../mesh-requests.js";
 import { type Call, labelFor, nameIn, ReplayDivergedError } from "../replay/calls.js";
 import { never, type RunState, WORKFLOW_MARKER } from "../replay/run-state.js";
-import { parseResult, serializeResult, validatePolicy } from "../steps/step-arguments.js";
-import { tryIdOf } from "../steps/step-errors.js";
+import {
+  parseResult,
+  serializeResult,
+  type StepPolicy,
+  validatePolicy,
+} from "../steps/step-arguments.js";
 import type { StepFunction, StepScope } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
 import { CauseRecord } from "./cause-record.js";
 import { ChildRecord, type Submission } from "./child-record.js";
-import { type ChildReader, ChildResults, type InvokedChild } from "./child-results.js";
+import {
+  type ChildReader,
+  ChildResults,
+  explainChildLimit,
+  type InvokedChild,
+} from "./child-results.js";
 import type { WorkflowOptions } from "./declaration.js";
 import { EventWaits } from "./event-waits.js";
 import { FinalErrors } from "./final-errors.js";
+import { InvokedChildren } from "./invoked-children.js";
 import { KeptResults } from "./kept-results.js";
 import type { LaterLoops } from "./later-loops.js";
 import type { PassedBy } from "./outcome-order.js";
@@ -23,7 +33,13 @@ import { firstPositionOf, repeatHint } from "./retry-gaps.js";
 import { Rollback, type UnfinishedCall } from "./rollback.js";
 import { Sequence } from "./sequence.js";
 import { type Outcome, StepTries } from "./step-tries.js";
-import { type Announcement, announcementsIn, announceTry, generationsOf } from "./undo-record.js";
+import {
+  type Announcement,
+  announcementsIn,
+  generationsOf,
+  type UndoneResult,
+} from "./undo-record.js";
+import { unstorableError, unstoredIn } from "./unstored-results.js";
 
 /** Makes the task's later replays strict. See outcome-order.ts. */
 const STRICT_MARKER = "strict";
@@ -36,12 +52,16 @@ interface NamedStep {
   readonly numbered: string;
   readonly name: string;
   readonly fn?: StepFunction;
+  readonly policy: StepPolicy;
+  /** Its earlier results. */
+  readonly undone: readonly UndoneResult[];
 }
 
 export class Workflow {
   readonly children: ChildRecord;
   readonly events = new EventWaits();
   readonly errors: FinalErrors;
+  readonly invoked: InvokedChildren;
   readonly path: RecordedPath;
   /** Set if this run only undoes the task's steps. */
   readonly rollback: Rollback | undefined;
@@ -90,6 +110,7 @@ export class Workflow {
     this.children = new ChildRecord(run, this.#kept, this.laterLoops, () => this.#mark());
     this.path = new RecordedPath(run, (slot) => this.children.has(slot));
     run.errors = this.errors = new FinalErrors(run);
+    this.invoked = new InvokedChildren(run, this.errors);
     this.#tries = new StepTries(run, this.errors, this.children, snooze);
     if (log.isRollingBack)
       this.rollback = new Rollback(run, this.errors, this.#tries, this.#top.names, snooze);
@@ -106,12 +127,25 @@ export class Workflow {
     return this.#top.numbering.retried.later;
   }
 
+  /** Whether the current code only repeats what an earlier run has done. */
+  get isReplaying(): boolean {
+    const { calls, turns, isInStep } = this.#run;
+    if (isInStep) return false;
+    if (this.rollback !== undefined) return true;
+    if (calls.lastDelivered !== undefined && calls.lastDelivered.stored === undefined) return false;
+    const last = this.path.calls.at(-1);
+    return (
+      (last !== undefined && !calls.wasCalled(last.key)) ||
+      turns.waiting.some(({ call }) => call.stored !== undefined)
+    );
+  }
+
   /** Returns a promise if the handler must not start yet. */
   start(): Promise<void> | undefined {
-    void this.rollback?.run().then(
-      () => this.#snooze({ rolledBack: true }),
-      (error: unknown) => this.#run.diverge(error as Error),
-    );
+    const run = this.#run;
+    if (this.rollback !== undefined) return this.#startRollback(this.rollback);
+    const [unstored] = unstoredIn(run.log);
+    if (unstored !== undefined) throw unstorableError(run, unstored.reason);
     return this.#top.start(this.#isStrict, () => this.#snooze({ snoozeMs: LOCK_SNOOZE_MS }));
   }
 
@@ -148,24 +182,14 @@ export class Workflow {
       given,
       origin instanceof Promise ? await origin : origin,
     );
-    const { name } = generationsOf(run.log, numbered);
+    const { name, undone } = generationsOf(run.log, numbered);
     this.errors.blame.onStep(name, fn, policy.undo !== undefined);
-    const takesSignal = (options ?? this.#defaults.timeoutMs) !== undefined;
-    const step = {
-      ...{ name, policy, sequence },
-      run: this.#withSequence(name, takesSignal ? fn : () => (fn as () => unknown)()),
-    };
-    const onAdmitted = (): boolean => {
-      // A deploy has added the undo.
-      if (policy.undo && run.log.find(StepKind.RUN, name) && !this.#announced.has(name))
-        run.beforeNextEffect(announceTry(run, name, tryIdOf(name, 0)), "an undo");
-      return this.rollback?.collect(step) === true;
-    };
-    return this.#call(
-      { given, numbered, name, fn },
-      (call) => this.#tries.run(step, call),
-      onAdmitted,
-    );
+    const takesContext = (options ?? this.#defaults.timeoutMs) !== undefined;
+    const step = { name, policy, sequence, takesContext, run: this.#withSequence(name, fn) };
+    return await this.#call({ given, numbered, name, fn, policy, undone }, (call) => {
+      if (policy.undo !== undefined) this.invoked.onUndo();
+      return this.#tries.run(step, call);
+    });
   }
 
   /** Stores a child's outcome as that of a step, so that a replay makes no request for it. */
@@ -174,15 +198,19 @@ export class Workflow {
     const given = childStepOf(child.type, child.id);
     const name = this.nameOf(StepKind.RUN, given);
     const results = (this.#childResults ??= new ChildResults(run, reader));
-    return this.#call({ given: name, numbered: name, name }, async (call) => {
+    const policy = validatePolicy(name === given ? { undo: child.undo } : {}, this.#defaults);
+    const undone = this.children.undoneIn(child.type, child.slot);
+    return this.#call({ given: name, numbered: name, name, policy, undone }, async (call) => {
+      this.invoked.onOpen(child);
       run.writeMarkers();
       const isNew = (this.children.positions.get(child.id) ?? 0) >= run.log.steps.length;
       const outcome = await results.outcomeOf(child, isNew);
+      this.invoked.onFinished(child.id);
       call.isSettling = true;
       if ("error" in outcome) return this.errors.storeFinal(name, outcome.error, 0);
       const value = serializeResult(name, outcome.result);
-      const position = await run.log.append({ kind: StepKind.RUN, name, value, durationMs: 0 });
-      return { value, position };
+      const stored = run.log.append({ kind: StepKind.RUN, name, value, durationMs: 0 });
+      return { value, position: await stored.catch(explainChildLimit) };
     });
   }
 
@@ -252,14 +280,20 @@ export class Workflow {
     return sequence;
   }
 
-  /**
-   * @param produce is called if the step has no stored outcome
-   * @param onAdmitted returns whether a rollback needs the outcome
-   */
+  async #startRollback(rollback: Rollback): Promise<void> {
+    const stopped = await this.invoked.stop();
+    if (!Array.isArray(stopped)) return this.#snooze(stopped);
+    rollback.run(stopped).then(
+      () => this.#snooze({ rolledBack: true }),
+      (error: unknown) => this.#run.diverge(error as Error),
+    );
+    await this.#top.start(this.#isStrict, () => this.#snooze({ snoozeMs: LOCK_SNOOZE_MS }));
+  }
+
+  /** @param produce is called if the step has no stored outcome */
   async #call(
-    { given, numbered, name, fn }: NamedStep,
+    { given, numbered, name, fn, policy, undone }: NamedStep,
     produce: (call: Call) => Promise<Outcome | undefined>,
-    onAdmitted?: () => boolean,
   ): Promise<string | undefined> {
     const [run, errors, sequence] = [this.#run, this.errors, this.#sequence];
     const isNested = sequence !== this.#top;
@@ -279,7 +313,9 @@ export class Workflow {
       hasEffects: this.#outerSteps.has(name) || this.#announced.has(name),
     });
     if (!sequence.names.confirm(call)) return sequence.halt();
-    if (!isNested && !(onAdmitted?.() === true && stored)) {
+    // A deploy may have added the undo.
+    if (policy.undo && stored && !("error" in stored)) this.invoked.announce(name);
+    if (!isNested && !(this.rollback?.collect({ name, policy, sequence }) === true && stored)) {
       const startedAt =
         this.#announced.get(name)?.position ?? firstPositionOf(run.log, StepKind.RUN, name);
       await this.#admit({ name }, !stored, { name, startedAt, call });
@@ -300,7 +336,7 @@ export class Workflow {
     if (!("error" in outcome)) {
       const { isParallel, section } = branches;
       retried.onResult(name, errors.retriedId(name), isParallel ? section : undefined);
-      if (this.rollback === undefined) this.#kept.onResult(numbered, outcome.value);
+      if (this.rollback === undefined) this.#kept.onResult(numbered, undone, outcome.value);
       return outcome.value;
     }
     retried.onError();
@@ -323,7 +359,7 @@ export class Workflow {
 
   /** Applies the checks of a handler to a function that has nested steps. */
   #withSequence(name: string, fn: StepFunction): StepFunction {
-    return async (signal) => {
+    return async (...context) => {
       const { scope } = this.#run.functions;
       if (
         this.#causes.hasSharedNames(shortDigest(name)) ||
@@ -337,7 +373,7 @@ export class Workflow {
         sequence?.names.checkResult();
       };
       try {
-        const result = await fn(signal);
+        const result = await fn(...context);
         check("the end of the function");
         return result;
       } catch (error) {

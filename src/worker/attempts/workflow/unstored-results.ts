@@ -1,0 +1,32 @@
+// A step whose result cannot be stored has still taken effect. Its `unstored:` marker stops the task until an operator
+// decides to run the step again.
+import { describeThrown } from "../outcome.js";
+import type { RunState } from "../replay/run-state.js";
+import { tryIdOf } from "../steps/step-errors.js";
+import type { StepLog } from "../steps/step-log.js";
+import { UnstorableResultError } from "./final-errors.js";
+
+export interface Unstored {
+  /** The outermost step. */
+  readonly step: string;
+  readonly reason: string;
+}
+
+export function storeUnstored(run: RunState, step: string, cause: unknown): Promise<number> {
+  const value = JSON.stringify({ step, reason: describeThrown(cause) } satisfies Unstored);
+  return run.log.appendMarker(`unstored:${run.fence}:${tryIdOf(step, 0)}`, value);
+}
+
+/** Those since the last `retry --failed`. */
+export function unstoredIn(log: StepLog): (Unstored & { readonly id: string })[] {
+  return [...log.markers("unstored:")]
+    .filter(([, { position }]) => position > log.lastPositionOf("rerun:"))
+    .map(([id, { value = "" }]) => ({ id, ...(JSON.parse(value) as Unstored) }));
+}
+
+export function unstorableError({ options }: RunState, reason: string): Error {
+  return new UnstorableResultError(
+    `${reason}. The step has taken effect. Make it return only the data that you need. ` +
+      `To run it again, run: taskmesh retry ${options.task.id} --failed`,
+  );
+}
