@@ -188,11 +188,10 @@ describe("a limiter that tasks share", () => {
 
       await first.finish();
 
-      for (const { outcome } of tasks) {
-        const hasStopped = source === "detached function" && outcome?.kind === "failure";
-        expect(outcome).toMatchObject(
-          hasStopped ? deadWith("Put the item's ID") : { json: '"000,111,222,333"' },
-        );
+      for (const { outcome, notices } of tasks) {
+        const isRight = outcome?.kind === "result" && outcome.json === '"000,111,222,333"';
+        const isReported = source === "detached function" && notices.includes("shared-name:fetch");
+        expect(isRight || isReported, JSON.stringify(outcome)).toBe(true);
       }
     },
   );

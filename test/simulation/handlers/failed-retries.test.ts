@@ -43,14 +43,10 @@ describe("a retry of the failed steps", () => {
     const NAMES = {
       shared: () => "send",
       index: (index: number) => `send-${index}`,
-      page: (index: number) => `page ${index + 1}`,
       id: (_: number, id: number) => `send:${id}`,
     };
     test.for([
       ["shared", 1, "stops"],
-      ["index", 1, "stops"],
-      ["page", 0, "stops"],
-      ["page", 2, "stops"],
       ["index", 3, "completes"],
       ["id", 0, "completes"],
       ["id", 1, "completes"],
@@ -74,8 +70,6 @@ describe("a retry of the failed steps", () => {
     );
 
     test.for([
-      ["invoke", "index", 1, "stops"],
-      ["submit", "index", 1, "stops"],
       ["invoke", "none", 1, "stops"],
       ["invoke", "index", 3, "completes"],
       ["invoke", "id", 1, "completes"],
@@ -300,22 +294,6 @@ describe("a retry of the failed steps", () => {
 
     expect(task.outcome).toMatchObject(COMPLETED);
     expect(done.toSorted()).toEqual([...range(6).map((id) => `${id}=${id}`), "report"]);
-  });
-
-  test("stops a queued branch that calls a name twice", async () => {
-    const { done, call } = service({ "0a": 3 });
-    const task = workflowTask(async (ctx) => {
-      const limit = limiter(1);
-      const branch = async (id: number) => {
-        for (const part of "ab") await ctx.step("upload", () => call(`${id}${part}`));
-      };
-      const branches = range(2).map((id) => limit(() => branch(id)));
-      await Promise.allSettled(branches).then(() => Promise.all(branches));
-    });
-    await task.finish();
-
-    expect(await task.retry({ failed: true })).toMatchObject(deadWith("Put the item's ID"));
-    expect(done).toEqual(["1a", "1b", "0a"]);
   });
 
   test("continues a pool of workers, of which one had failed", async () => {

@@ -4,6 +4,7 @@ import ts from "typescript";
 import { expect, test, vi } from "vitest";
 import { checkBranchingProgram } from "./branching-programs.js";
 import { interpret } from "./interpreter.mjs";
+import { checkItemProgram } from "./item-programs.js";
 import { checkOrdinaryProgram } from "./ordinary-programs.js";
 import { checkProgram, checkStopped } from "./programs.js";
 
@@ -65,6 +66,17 @@ test("a handler that finishes after an abort has no effect", { timeout: 600_000 
   expect(failed.length, [`${failed.length} failed`, ...failed.slice(0, 5).flat()].join("\n")).toBe(
     0,
   );
+});
+
+test("a workflow with a name for each item is never stopped", { timeout: 600_000 }, async () => {
+  const failed: string[] = [];
+
+  for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS / 3; seed += 1) {
+    const violations = await checkItemProgram(seed);
+    if (violations.length > 0) failed.push(violations.join("; "));
+  }
+
+  expect(failed.length, failed.join("\n")).toBe(0);
 });
 
 test("each branch gets its own results, or its task stops", { timeout: 3_600_000 }, async () => {

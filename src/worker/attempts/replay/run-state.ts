@@ -436,7 +436,7 @@ export class RunState implements ThreadRun {
 
   /** Fails the attempt without the handler being able to catch the error. */
   diverge(error: Error): void {
-    if (this.sequencer !== undefined) this.functions.interrupt();
+    if (this.errors !== this.failures) this.functions.interrupt();
     if (this.#isAbandoned) return;
     this.#isAbandoned = true;
     void (async () => {

@@ -8,6 +8,7 @@ import { childStepOf } from "../../../contract/marker-names.js";
 import type { ChildOptions } from "../../../contract/task-types/index.js";
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { AttemptAborted, type ChildTask } from "../handler.js";
+import type { Inference } from "../inference/inference.js";
 import { type ChildRequest, type MeshRequests, shortDigest } from "../mesh-requests.js";
 import { labelFor, ReplayDivergedError } from "../replay/calls.js";
 import { never, type RunState } from "../replay/run-state.js";
@@ -17,8 +18,6 @@ import { tryIdOf } from "../steps/step-errors.js";
 import type { StepScope } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
 import { unobserved } from "../steps/timer-hook.js";
-import type { KeptResults } from "./kept-results.js";
-import type { LaterLoops } from "./later-loops.js";
 import type { Trace } from "./patches.js";
 import type { Effect } from "./recorded-path.js";
 import { contains } from "./retry-gaps.js";
@@ -64,20 +63,12 @@ interface Claims {
   readonly counts: Map<string, number>;
 }
 
-/** The calls since a retried item whose keys differ only in their numbers. */
-interface Series {
-  readonly count: number;
-  readonly last: ChildRequest;
-}
-
 interface ChildCall {
   readonly request: ChildRequest;
   readonly slot: string;
   readonly steps: readonly string[];
   readonly claims: Claims | undefined;
   readonly onInvoking: OnInvoking | undefined;
-  /** The calls that precede it. */
-  readonly series: Series | undefined;
 }
 
 export interface Submission extends Required<Effect> {
@@ -100,10 +91,7 @@ export class ChildRecord {
   readonly positions = new Map<string, number>();
   readonly submitting = new Set<Promise<unknown>>();
   readonly #run: RunState;
-  readonly #kept: KeptResults;
-  readonly #laterLoops: LaterLoops;
-  /** By type and key without numbers. */
-  readonly #series = new Map<string, Series>();
+  readonly #inference: Inference | undefined;
   readonly #markWorkflow: () => void;
   readonly #entries = new Map<string, Entry>();
   /** The recorded slots of each group. */
@@ -121,9 +109,8 @@ export class ChildRecord {
   /** Keeps submissions in call order, although only some wait for a write. */
   #identified: Promise<unknown> | undefined;
 
-  constructor(run: RunState, kept: KeptResults, laterLoops: LaterLoops, markWorkflow: () => void) {
-    this.#kept = kept;
-    this.#laterLoops = laterLoops;
+  constructor(run: RunState, inference: Inference | undefined, markWorkflow: () => void) {
+    this.#inference = inference;
     this.#run = run;
     this.#markWorkflow = markWorkflow;
     const retries = Array.from(run.log.markers("retried:"), ([, marker]) => marker);
@@ -216,9 +203,8 @@ export class ChildRecord {
       this.#entries.set(slot, { slot, id });
     claims?.unclaimed.delete(slot);
     this.#reached.add(slot);
-    const series = key === undefined ? undefined : this.#joinSeries(request);
     const send = (onInvoking?: OnInvoking): Promise<ChildTask> => {
-      const submission = this.#submit(store, { request, slot, steps, claims, series, onInvoking });
+      const submission = this.#submit(store, { request, slot, steps, claims, onInvoking });
       this.submitting.add(submission);
       return submission.finally(() => this.submitting.delete(submission));
     };
@@ -302,13 +288,9 @@ export class ChildRecord {
   /** The entry that must precede the submission of a new child, if it needs one. */
   async #identityOf(
     store: ChildStore,
-    { request, slot, claims, series }: ChildCall,
+    { request, slot, claims }: ChildCall,
   ): Promise<Entry | undefined> {
     if (claims === undefined) {
-      if (series !== undefined && (await this.#hasShifted(store, request, series))) {
-        this.#run.diverge(this.#shiftedError(request));
-        return undefined;
-      }
       if (this.lastRetry === undefined) return undefined;
       return (await hasOtherData(store, request))
         ? { slot, variant: dataDigestOf(request) }
@@ -324,39 +306,12 @@ export class ChildRecord {
 
   /** @param position that of an earlier child which no call has claimed */
   #unmatchedError(request: ChildRequest, position: number | undefined): Error {
-    const stale = this.#kept.unmatchedError(request.type, position);
-    if (stale !== undefined) return stale;
-    if (this.#laterLoops.covers(position)) return this.#shiftedError(request);
+    const explained = this.#inference?.explainUnmatched(request.type, position);
+    if (explained !== undefined) return explained;
     return new ReplayDivergedError(
       `a child of type "${request.type}" has new data, while an earlier child of that type has not been submitted again, ` +
         "so it could be that child or another. Give each child a { key }, such as the ID of its row",
     );
-  }
-
-  #joinSeries(request: ChildRequest): Series | undefined {
-    if (this.#laterLoops.retriedAtMs === undefined) return undefined;
-    const key = JSON.stringify([request.type, request.child.replaceAll(/\d+/g, "")]);
-    const series = this.#series.get(key);
-    this.#series.set(key, { count: (series?.count ?? 0) + 1, last: request });
-    return series;
-  }
-
-  /** Whether this key is the next position of a loop, and the previous one had other data before the retry. */
-  async #hasShifted(
-    store: ChildStore,
-    { child }: ChildRequest,
-    { count, last }: Series,
-  ): Promise<boolean> {
-    const isNext = (number: string): boolean => [count, count + 1].includes(Number(number));
-    if (child.match(/\d+/g)?.some(isNext) !== true) return false;
-    // The task may have died before it recorded that child.
-    const [stored] = await store.existing(last.type, [last.child]);
-    if (!stored || stored.createdAtMs > (this.#laterLoops.retriedAtMs ?? 0)) return false;
-    return stored.digest !== shortDigest(last.dataJson);
-  }
-
-  #shiftedError({ type }: ChildRequest): Error {
-    return this.#laterLoops.errorFor(this.#run, `a child of type "${type}"`, "key");
   }
 
   #isReplaced(type: string, slot: string): boolean {

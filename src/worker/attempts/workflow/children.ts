@@ -8,6 +8,7 @@ import {
   type FinishedChildren,
   type TaskResult,
 } from "../handler.js";
+import type { Inference } from "../inference/inference.js";
 import type { MeshRequests } from "../mesh-requests.js";
 import type { RunState } from "../replay/run-state.js";
 import {
@@ -17,7 +18,6 @@ import {
   finishedChildren,
 } from "../steps/children-wait.js";
 import type { ChildRecord, PreparedRequest } from "./child-record.js";
-import type { LaterLoops, Recount } from "./later-loops.js";
 import { unobserved } from "../steps/timer-hook.js";
 
 /** The results of further failed children show their current status. */
@@ -37,11 +37,16 @@ export class WorkflowChildren {
   readonly #mesh: MeshRequests;
   readonly #run: RunState;
   readonly #record: ChildRecord;
-  readonly #laterLoops: LaterLoops;
+  readonly #inference: Inference | undefined;
   #waitCount = 0;
 
-  constructor(mesh: MeshRequests, run: RunState, record: ChildRecord, laterLoops: LaterLoops) {
-    this.#laterLoops = laterLoops;
+  constructor(
+    mesh: MeshRequests,
+    run: RunState,
+    record: ChildRecord,
+    inference: Inference | undefined,
+  ) {
+    this.#inference = inference;
     this.#mesh = mesh;
     this.#run = run;
     this.#record = record;
@@ -56,8 +61,7 @@ export class WorkflowChildren {
     const number = (this.#waitCount += 1);
     const poll = { snoozeMs: POLL.minMs };
     const valueOf = (checkpoint: Checkpoint, before: number): FinishedChildren => {
-      const position = run.log.findMarker(checkpointNameOf(number))?.position;
-      this.#laterLoops.onChildren(position, [...this.#recounts(number, checkpoint)]);
+      this.#inference?.onChildren(number, checkpoint.completed);
       return finishedChildren(checkpoint, () => this.#results(descendants, checkpoint, before));
     };
     return async () => {
@@ -92,25 +96,6 @@ export class WorkflowChildren {
       );
       return { value: valueOf(checkpoint, before), position };
     };
-  }
-
-  /** The earlier outcomes of a wait, with failed children that have completed since. */
-  *#recounts(wait: number, latest: Checkpoint): Generator<Recount> {
-    for (let revision = 0; revision < latest.revision; revision += 1) {
-      const [marker, next] = [revision, revision + 1].map((one) =>
-        this.#run.log.findMarker(checkpointNameOf(wait, one)),
-      );
-      if (marker?.value === undefined) continue;
-      const { completed, total, failed } = JSON.parse(marker.value) as Checkpoint;
-      if (completed === total || completed === latest.completed) continue;
-      const index = [...this.#record.positions.keys()].findIndex((id) => id in failed);
-      yield {
-        name: marker.name,
-        position: marker.position,
-        replacedAt: next?.position ?? Infinity,
-        index,
-      };
-    }
   }
 
   /** Failed children may have been retried since. They count again unless the handler has acted on their failure. */

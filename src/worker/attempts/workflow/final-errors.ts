@@ -6,13 +6,19 @@
 //   Otherwise that takes a later `rerun:` marker, which the mesh adds for `retry --failed`. A rollback suffices if
 //   the marker's value is true, which means that no later call can have been a hand-written compensation.
 import { NonRetryableError } from "../handler.js";
+import type { Inference } from "../inference/inference.js";
 import { failureOf } from "../outcome.js";
 import { type Call, labelOf, ReplayDivergedError } from "../replay/calls.js";
 import type { Caller, ErrorRules, RunState } from "../replay/run-state.js";
-import { type RestoredError, restoreError, serializeError, tryIdOf } from "../steps/step-errors.js";
+import {
+  type RestoredError,
+  restoreError,
+  serializeError,
+  sourcesOf,
+  tryIdOf,
+} from "../steps/step-errors.js";
 import type { StepLog } from "../steps/step-log.js";
 import { unobserved } from "../steps/timer-hook.js";
-import { Blame, type Suspect } from "./blame.js";
 import { childrenHint } from "./retry-gaps.js";
 import type { Sequence } from "./sequence.js";
 
@@ -24,11 +30,11 @@ export interface FinalError extends Partial<RestoredError> {
 }
 
 /** An error that the handler or a step's function has received. */
-interface Received extends FinalError, Suspect {
+export interface Received extends FinalError {
   readonly sequence: Sequence;
   readonly turn: number;
-  /** Whether its branch is a member of `Promise.all` or `Promise.allSettled`. */
-  readonly isMember: boolean;
+  /** The step whose function received it. Undefined for the handler. */
+  readonly outerStep: string | undefined;
 }
 
 /** A rollback has not undone every step. */
@@ -49,7 +55,8 @@ export class UnstorableResultError extends Error {
 export class FinalErrors implements ErrorRules {
   /** The steps whose errors have made the task dead. */
   failedSteps: readonly string[] = [];
-  readonly blame = new Blame<Received>();
+  readonly #received: Received[] = [];
+  readonly #inference: Inference | undefined;
   readonly #run: RunState;
   /** The number of failed tries, by step. */
   readonly #counts = new Map<string, number>();
@@ -62,7 +69,8 @@ export class FinalErrors implements ErrorRules {
   /** The IDs that this run has marked as handled. */
   readonly #handled = new Set<string>();
 
-  constructor(run: RunState) {
+  constructor(run: RunState, inference: Inference | undefined) {
+    this.#inference = inference;
     this.#run = run;
   }
 
@@ -133,33 +141,23 @@ export class FinalErrors implements ErrorRules {
   }
 
   onReceived(error: FinalError, sequence: Sequence): void {
-    const { isParallel, section, hasCombinator } = sequence.names.branches;
-    const turn = sequence.turns.number;
     const received = {
       ...error,
       sequence,
-      turn,
-      isMember: hasCombinator,
+      turn: sequence.turns.number,
       outerStep: sequence.scope?.name,
-      section: isParallel ? section : undefined,
     };
-    this.blame.received.push(received);
+    sequence.inference?.onError(received);
+    this.#received.push(received);
     this.#unhandled.add(received);
   }
 
   /** @param call undefined for a submission inside a step */
   onCall(call: Call | undefined, caller: Caller): void {
     const errors = this.#unhandledBy(caller);
-    const branches = this.blame.received.at(-1)?.sequence.names.branches;
-    const section = branches?.hasCombinator === true ? branches.section : undefined;
-    // The call that follows all branches is not a fallback of the one that happened to finish last.
-    const isReaction = (error: Received): boolean =>
-      isNextOnBranch(error) && (!error.isMember || error.section === section);
-    if (call !== undefined) this.blame.onCall(call.label, errors.some(isReaction), section);
-    else if (errors.length > 0) this.blame.onCompensation();
+    this.#inference?.onFollowed(call, errors);
     for (const error of errors) {
       const isNext = call !== undefined && isNextOnBranch(error);
-      if (isReaction(error)) error.nextCall = call?.label ?? "submit";
       this.#markHandled(error.id, isNext ? JSON.stringify(call.key) : "");
       this.#unhandled.delete(error);
     }
@@ -185,12 +183,12 @@ export class FinalErrors implements ErrorRules {
       thrown instanceof StaleResultError ||
       thrown instanceof UndoFailedError ||
       thrown instanceof UnstorableResultError ||
-      this.blame.causesOf(thrown).length > 0
+      this.#causesOf(thrown).length > 0
     );
   }
 
   isFromNested(step: string, error: unknown): boolean {
-    return this.blame.received.some((one) => one.error === error && one.outerStep === step);
+    return this.#received.some((one) => one.error === error && one.outerStep === step);
   }
 
   async onThrown(thrown: unknown, isOutermost: boolean): Promise<unknown> {
@@ -198,10 +196,10 @@ export class FinalErrors implements ErrorRules {
     if (!isOutermost) return thrown;
     const divergence = this.wrongBranchError("a throw", run);
     if (divergence !== undefined) return divergence;
-    const causes = this.blame.causesOf(thrown);
+    const causes = this.#causesOf(thrown);
     const { retryable, error } = failureOf(thrown);
     if (causes.length === 0 && retryable && !run.isLastAttempt) return thrown;
-    const blamed = this.blame.find(thrown);
+    const blamed = this.#inference?.blame(thrown) ?? causes;
     this.failedSteps = blamed.map(({ step }) => step);
     await this.endUnhandled(blamed.map(({ id }) => id));
     const repeated = causes.find(({ id }) => this.#has("ended", id));
@@ -228,12 +226,18 @@ export class FinalErrors implements ErrorRules {
     // Parallel steps that were still retrying get new attempts too.
     for (const [call, step] of this.#started)
       if (call.isSettling !== true && this.#countOf(step) > 0) ended.add(this.lastId(step));
-    const uncompensated = new Set(this.blame.uncompensated.map(({ id }) => id));
+    const uncompensated = new Set(this.#inference?.uncompensated.map(({ id }) => id));
     await unobserved.allSettled(
       Array.from(ended, (id) =>
         log.appendMarker(`ended:${id}`, uncompensated.has(id) ? "true" : ""),
       ),
     );
+  }
+
+  /** The errors that `thrown` is or wraps. */
+  #causesOf(thrown: unknown): Received[] {
+    const sources = sourcesOf(thrown);
+    return this.#received.filter(({ error }) => sources.has(error));
   }
 
   #unhandledBy({ turns }: Caller): Received[] {
@@ -266,7 +270,8 @@ export class FinalErrors implements ErrorRules {
   }
 
   #has(marker: string, id: string): boolean {
-    return this.#run.log.findMarker(`${marker}:${id}`) !== undefined;
+    const { log } = this.#run;
+    return log.lastPositionOf("failed:") >= 0 && log.findMarker(`${marker}:${id}`) !== undefined;
   }
 }
 
@@ -279,6 +284,6 @@ export function isRetried(log: StepLog, id: string): boolean {
 }
 
 /** Whether the current action is certain to be on the branch that received the error. */
-function isNextOnBranch({ turn, sequence }: Received): boolean {
+export function isNextOnBranch({ turn, sequence }: Received): boolean {
   return turn === sequence.turns.number || !sequence.calls.hasOverlapped;
 }

@@ -3,10 +3,10 @@
 // The calls of a name are numbered, and `patched:` markers store their values. They share the commit of the next
 // write, and also show which runs knew the name.
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
+import type { Inference } from "../inference/inference.js";
 import { labelFor, type RecordedCall } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
 import type { StoredStep } from "../steps/step-log.js";
-import type { PassedBy } from "./outcome-order.js";
 import { announcementsIn } from "./undo-record.js";
 
 interface Patch {
@@ -46,13 +46,14 @@ export class Patches {
     }
   }
 
-  /** @param passedBy what the order of parallel branches shows */
-  decide(name: string, passedBy: PassedBy): boolean {
+  decide(name: string, inference: Inference | undefined): boolean {
+    inference?.onPatched();
     const patch = this.#patchOf(name);
     const unwritten = this.#unwritten.get(name) ?? [];
     this.#unwritten.set(name, unwritten);
     const stored = patch.values.get((patch.count += 1));
-    const value = stored ?? !this.#hasPassed(patch, passedBy);
+    const value =
+      stored ?? (inference?.isResuming === true || !this.#hasPassed(patch, inference?.isParallel));
     if (stored === undefined) unwritten.push([patch.count, value]);
     return value;
   }
@@ -69,9 +70,21 @@ export class Patches {
     this.#run.beforeNextEffect(this.#run.log.appendNumbered("patched:", value), "ctx.patched");
   }
 
-  #hasPassed({ knowingFences }: Patch, passedBy: PassedBy): boolean {
-    if (passedBy !== undefined) return passedBy !== null && !knowingFences.has(passedBy);
-    const { lastStoredPosition } = this.#run.calls;
+  #hasPassed({ knowingFences }: Patch, isParallel = false): boolean {
+    const { calls, log, options } = this.#run;
+    let { lastStoredPosition } = calls;
+    if (isParallel && calls.lastDelivered !== undefined) {
+      // Other branches have records beyond this outcome. Only later commits can have followed its arrival.
+      const { stored } = calls.lastDelivered;
+      if (stored === undefined) return false;
+      const { position, finishedAtMs } = log.findMarker(`order:${stored.position}`) ?? stored;
+      lastStoredPosition = position;
+      while (
+        !options.isSimulated &&
+        log.steps[lastStoredPosition + 1]?.finishedAtMs === (finishedAtMs ?? 0)
+      )
+        lastStoredPosition += 1;
+    }
     const trace = this.#traces.findLast(
       ({ position, fence, isReached }) =>
         position <= lastStoredPosition || !(knowingFences.has(fence) || isReached()),

@@ -4,6 +4,7 @@ import { AsyncResource } from "node:async_hooks";
 import { STEP_LIMITS } from "../../../contract/input/request-limits.js";
 import { StepKind, StepStatus } from "../../../gen/mesh/v1/steps.js";
 import { NonRetryableError, type StepContext } from "../handler.js";
+import type { Inference } from "../inference/inference.js";
 import { failureOf } from "../outcome.js";
 import { monotonicMs, startTimer } from "../real-time.js";
 import type { Call } from "../replay/calls.js";
@@ -13,7 +14,6 @@ import { UNDOABLE_GRACE_MS } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
 import { type FinalErrors, UndoFailedError } from "./final-errors.js";
 import { shorten } from "./step-names.js";
-import type { SharedNames } from "./shared-names.js";
 import type { Outcome, Step, StepTries } from "./step-tries.js";
 import {
   type Announcement,
@@ -68,7 +68,7 @@ export class Rollback {
   readonly #run: RunState;
   readonly #errors: FinalErrors;
   readonly #tries: StepTries;
-  readonly #names: SharedNames;
+  readonly #inference: Inference | undefined;
   /** The steps that have or may have taken effect, in the order of their undos. */
   readonly #expected: ReadonlyMap<string, Announcement>;
   /** Undefined for a step from which a deploy has removed the undo. */
@@ -87,12 +87,12 @@ export class Rollback {
     run: RunState,
     errors: FinalErrors,
     tries: StepTries,
-    names: SharedNames,
+    inference: Inference | undefined,
     snooze: () => void,
   ) {
     const { log } = run;
     this.#snooze = snooze;
-    this.#names = names;
+    this.#inference = inference;
     this.#run = run;
     this.#errors = errors;
     this.#tries = tries;
@@ -108,7 +108,8 @@ export class Rollback {
   /** Whether the handler must still receive stored outcomes, to reach further steps or to confirm their order. */
   get needsReplay(): boolean {
     return (
-      this.#isCollecting && (this.#undos.size < this.#expected.size || this.#names.isProvisional)
+      this.#isCollecting &&
+      (this.#undos.size < this.#expected.size || this.#inference?.isProvisional === true)
     );
   }
 
@@ -182,7 +183,7 @@ export class Rollback {
     this.#isCollecting = false;
     run.sequencer?.close();
     run.sequencer = undefined;
-    if (this.#names.isProvisional) this.#undos.clear();
+    if (this.#inference?.isProvisional === true) this.#undos.clear();
     const problems = [...childProblems, ...this.#checkUncommitted()];
     for (const [name, announcement] of this.#expected) {
       let result: Result | undefined = run.log.find(StepKind.RUN, name);

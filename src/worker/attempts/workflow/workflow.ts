@@ -2,8 +2,9 @@
 import { childStepOf } from "../../../contract/marker-names.js";
 import { StepKind, StepStatus, type Suspension } from "../../../gen/mesh/v1/steps.js";
 import { AttemptAborted, NonRetryableError, type StepOptions } from "../handler.js";
-import { shortDigest } from "../mesh-requests.js";
-import { type Call, labelFor, nameIn, ReplayDivergedError } from "../replay/calls.js";
+import { createInference } from "../inference/heuristics.js";
+import type { Inference } from "../inference/inference.js";
+import { type Call, labelFor, nameIn } from "../replay/calls.js";
 import { never, type RunState, WORKFLOW_MARKER } from "../replay/run-state.js";
 import {
   parseResult,
@@ -11,9 +12,8 @@ import {
   type StepPolicy,
   validatePolicy,
 } from "../steps/step-arguments.js";
-import type { StepFunction, StepScope } from "../steps/step-function.js";
+import { outermostOf, type StepFunction, type StepScope } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
-import { CauseRecord } from "./cause-record.js";
 import { ChildRecord, type Submission } from "./child-record.js";
 import {
   type ChildReader,
@@ -25,11 +25,8 @@ import type { WorkflowOptions } from "./declaration.js";
 import { EventWaits } from "./event-waits.js";
 import { FinalErrors } from "./final-errors.js";
 import { InvokedChildren } from "./invoked-children.js";
-import { KeptResults } from "./kept-results.js";
-import type { LaterLoops } from "./later-loops.js";
-import type { PassedBy } from "./outcome-order.js";
 import { type Effect, RecordedPath } from "./recorded-path.js";
-import { firstPositionOf, repeatHint } from "./retry-gaps.js";
+import { firstPositionOf } from "./retry-gaps.js";
 import { Rollback, type UnfinishedCall } from "./rollback.js";
 import { Sequence } from "./sequence.js";
 import { type Outcome, StepTries } from "./step-tries.js";
@@ -41,13 +38,8 @@ import {
 } from "./undo-record.js";
 import { unstorableError, unstoredIn } from "./unstored-results.js";
 
-/** Makes the task's later replays strict. See outcome-order.ts. */
-const STRICT_MARKER = "strict";
-/** For a strict replay that gives up its slot while it waits for another. */
-const LOCK_SNOOZE_MS = 2_000;
-
 /** A step and its names: as the handler gave it, with its number, and as it is stored. */
-interface NamedStep {
+export interface NamedStep {
   readonly given: string;
   readonly numbered: string;
   readonly name: string;
@@ -61,6 +53,7 @@ export class Workflow {
   readonly children: ChildRecord;
   readonly events = new EventWaits();
   readonly errors: FinalErrors;
+  readonly inference: Inference | undefined;
   readonly invoked: InvokedChildren;
   readonly path: RecordedPath;
   /** Set if this run only undoes the task's steps. */
@@ -68,14 +61,11 @@ export class Workflow {
   readonly #run: RunState;
   readonly #defaults: StepOptions;
   readonly #snooze: (extra?: Partial<Suspension>) => void;
-  readonly #causes: CauseRecord;
   readonly #tries: StepTries;
-  readonly #kept: KeptResults;
   readonly #top: Sequence;
   readonly #nested = new Map<StepScope, Sequence>();
   readonly #announced: ReadonlyMap<string, Announcement>;
   readonly #outerSteps: ReadonlySet<unknown>;
-  readonly #isStrict: boolean;
   #childResults: ChildResults | undefined;
   #isMarked: boolean;
 
@@ -99,32 +89,19 @@ export class Workflow {
     this.#outerSteps = new Set(
       Array.from(log.markers("nested:"), ([, { value }]) => parseResult(value)),
     );
-    this.#causes = new CauseRecord(run);
-    // Steps that run again must keep their places among shared names.
-    this.#isStrict =
-      log.findMarker(STRICT_MARKER) !== undefined ||
-      (log.lastPositionOf("rolled-back:") >= 0 && !this.#causes.isEmpty) ||
-      (log.lastPositionOf("rerun:") >= 0 && this.#causes.hasSharedNames());
-    this.#kept = new KeptResults(run);
-    run.sequencer = this.#top = this.#createSequence(undefined);
-    this.children = new ChildRecord(run, this.#kept, this.laterLoops, () => this.#mark());
+    run.beforeAppend.push(() => this.children.write());
+    this.#top = new Sequence(run, undefined, (top) => createInference(run, top, snooze));
+    const inference = (run.sequencer = this.inference = this.#top.inference);
+    this.children = new ChildRecord(run, inference, () => this.#mark());
     this.path = new RecordedPath(run, (slot) => this.children.has(slot));
-    run.errors = this.errors = new FinalErrors(run);
+    run.errors = this.errors = new FinalErrors(run, inference);
     this.invoked = new InvokedChildren(run, this.errors);
     this.#tries = new StepTries(run, this.errors, this.children, snooze);
     if (log.isRollingBack)
-      this.rollback = new Rollback(run, this.errors, this.#tries, this.#top.names, snooze);
+      this.rollback = new Rollback(run, this.errors, this.#tries, inference, snooze);
     run.countsConsecutiveFailures = options.resetAttempts === true;
     run.races.onDecided = (members) => this.events.onRaceDecided(members);
-    run.onJoin = (...join) => this.#sequence.names.branches.onCombinator(...join);
-    run.beforeAppend.push(() => {
-      this.children.write();
-      this.#causes.write();
-    });
-  }
-
-  get laterLoops(): LaterLoops {
-    return this.#top.numbering.retried.later;
+    run.onJoin = (...join) => this.#sequence.inference?.onCombinator(...join);
   }
 
   /** Whether the current code only repeats what an earlier run has done. */
@@ -146,21 +123,12 @@ export class Workflow {
     if (this.rollback !== undefined) return this.#startRollback(this.rollback);
     const [unstored] = unstoredIn(run.log);
     if (unstored !== undefined) throw unstorableError(run, unstored.reason);
-    return this.#top.start(this.#isStrict, () => this.#snooze({ snoozeMs: LOCK_SNOOZE_MS }));
+    return this.inference?.start();
   }
 
   /** The name under which this call is stored. */
   nameOf(kind: StepKind, name: string): string {
     return this.#sequence.nameOf(kind, name);
-  }
-
-  /** Identifies a request across runs. */
-  requestIdOf(subject: string): string {
-    return this.#top.names.order.requestIdOf(subject);
-  }
-
-  onPatched(): PassedBy {
-    return this.#top.names.onPatched();
   }
 
   /** Returns the step's result as JSON text. */
@@ -176,14 +144,9 @@ export class Workflow {
       throw new NonRetryableError(
         `ctx.step("${given}"): undo is not supported in a nested step; move it to step "${sequence.scope.name}"`,
       );
-    const origin = sequence.names.origins.read(given);
-    const numbered = sequence.nameOf(
-      StepKind.RUN,
-      given,
-      origin instanceof Promise ? await origin : origin,
-    );
+    const naming = sequence.inference?.nameOfStep(given) ?? sequence.nameOf(StepKind.RUN, given);
+    const numbered = typeof naming === "string" ? naming : await naming;
     const { name, undone } = generationsOf(run.log, numbered);
-    this.errors.blame.onStep(name, fn, policy.undo !== undefined);
     const takesContext = (options ?? this.#defaults.timeoutMs) !== undefined;
     const step = { name, policy, sequence, takesContext, run: this.#withSequence(name, fn) };
     return await this.#call({ given, numbered, name, fn, policy, undone }, (call) => {
@@ -217,7 +180,7 @@ export class Workflow {
   /** Resolves when a sleep or a wait for an event may continue. */
   async admitWait(call: Call, stored: StoredStep | undefined): Promise<void> {
     await this.#top.admit(call, { stored });
-    this.errors.blame.onWait();
+    this.inference?.onWait();
     const isOpen =
       stored?.status === StepStatus.WAITING &&
       this.#run.log.findMarker(`order:${stored.position}`) === undefined;
@@ -238,10 +201,8 @@ export class Workflow {
       this.errors.onCall(undefined, this.#sequence);
       return undefined;
     }
-    this.#top.names.branches.joinIfAlone();
-    if (effect && this.#kept.checkChild(effect, this.children.positionOf(effect.slot)))
-      return never();
-    const settled = isNew ? this.#top.names.admitEffect() : undefined;
+    const position = effect && this.children.positionOf(effect.slot);
+    const settled = this.inference?.admitRequest(effect, position, isNew);
     const admit = (): Promise<never> | undefined =>
       this.#admit(effect, isNew, { name: effect?.name ?? "waitForChildren", call });
     return settled?.then(admit) ?? admit();
@@ -257,24 +218,24 @@ export class Workflow {
 
   /** Stops the handler of a rollback, or one of its branches. */
   block(thrown?: { readonly error: unknown }): Promise<never> {
-    this.rollback?.onStopped(this.#top.names.branches.isParallel, thrown);
+    this.rollback?.onStopped(this.#top.isParallel, thrown);
     return never();
   }
 
   /** Called when the handler has returned or thrown. */
   onSettled(thrown: { readonly error: unknown } | undefined): void {
     if (this.#run.isInterrupted || this.#run.options.store.signal.aborted) return;
-    this.errors.blame.isDeliberate = this.#run.turns.isInTurn;
-    if (thrown === undefined) {
-      this.#top.names.checkResult();
-      this.path.checkResult();
-    } else if (!this.errors.isFinal(thrown.error)) this.path.onThrown();
+    this.inference?.onSettled(thrown === undefined);
+    if (thrown === undefined) this.path.checkResult();
+    else if (!this.errors.isFinal(thrown.error)) this.path.onThrown();
   }
 
   get #sequence(): Sequence {
     const { scope } = this.#run.functions;
     if (scope?.isRunning !== true) return this.#top;
-    const sequence = this.#nested.get(scope) ?? this.#createSequence(scope);
+    const sequence =
+      this.#nested.get(scope) ??
+      new Sequence(this.#run, scope, (inner) => this.inference?.nested(inner));
     this.#nested.set(scope, sequence);
     scope.onFinished = () => this.#nested.delete(scope) && sequence.close();
     return sequence;
@@ -287,17 +248,19 @@ export class Workflow {
       () => this.#snooze({ rolledBack: true }),
       (error: unknown) => this.#run.diverge(error as Error),
     );
-    await this.#top.start(this.#isStrict, () => this.#snooze({ snoozeMs: LOCK_SNOOZE_MS }));
+    await this.inference?.start();
   }
 
   /** @param produce is called if the step has no stored outcome */
   async #call(
-    { given, numbered, name, fn, policy, undone }: NamedStep,
+    step: NamedStep,
     produce: (call: Call) => Promise<Outcome | undefined>,
   ): Promise<string | undefined> {
     const [run, errors, sequence] = [this.#run, this.errors, this.#sequence];
+    const { given, numbered, name, policy } = step;
     const isNested = sequence !== this.#top;
     if (!isNested && run.suspender.isEnding) return never();
+    sequence.inference?.onStep(step);
     const labelOf = (one: string): string => labelFor({ kind: StepKind.RUN, name: one });
     const call = sequence.begin(labelOf(name), {
       name: labelOf(given),
@@ -307,39 +270,30 @@ export class Workflow {
     else await run.ready();
     const stored = this.#tries.find(name);
     call.stored = stored && run.log.steps[stored.position];
-    await sequence.admit(call, {
+    const admitted = sequence.admit(call, {
       stored,
       isRerun: !stored && errors.onStart(call, name),
       hasEffects: this.#outerSteps.has(name) || this.#announced.has(name),
     });
-    if (!sequence.names.confirm(call)) return sequence.halt();
+    if (admitted !== undefined) await admitted;
+    if (sequence.inference?.confirm(call, step) === false) return sequence.halt();
     // A deploy may have added the undo.
     if (policy.undo && stored && !("error" in stored)) this.invoked.announce(name);
     if (!isNested && !(this.rollback?.collect({ name, policy, sequence }) === true && stored)) {
       const startedAt =
         this.#announced.get(name)?.position ?? firstPositionOf(run.log, StepKind.RUN, name);
-      await this.#admit({ name }, !stored, { name, startedAt, call });
+      const stopped = this.#admit({ name }, !stored, { name, startedAt, call });
+      if (stopped !== undefined) return stopped;
     }
-    const { branches } = sequence.names;
-    const { retried } = sequence.numbering;
-    if (
-      retried.later.hasGrown(name, fn, branches.section) ||
-      retried.hasShifted(name, branches.section, branches.isParallel)
-    )
-      run.diverge(retried.later.errorFor(run, `step "${given}"`, "name"));
     if (!stored && run.isAbandoned) return sequence.halt();
-    if (this.#kept.checkStep(name, name.startsWith("child:"))) return sequence.halt();
     const outcome = stored ?? (await produce(call).catch(this.#abandon));
     if (outcome === undefined) return sequence.halt();
     call.hasFailed = "error" in outcome;
     await sequence.deliver(call, outcome.position);
     if (!("error" in outcome)) {
-      const { isParallel, section } = branches;
-      retried.onResult(name, errors.retriedId(name), isParallel ? section : undefined);
-      if (this.rollback === undefined) this.#kept.onResult(numbered, undone, outcome.value);
+      sequence.inference?.onResult(step, outcome.value, errors.retriedId(name));
       return outcome.value;
     }
-    retried.onError();
     errors.onReceived(outcome, sequence);
     throw outcome.error;
   }
@@ -349,7 +303,7 @@ export class Workflow {
     isNew: boolean,
     unfinished: UnfinishedCall,
   ): Promise<never> | undefined {
-    const [{ rollback }, { isParallel }] = [this, this.#top.names.branches];
+    const [{ rollback }, { isParallel }] = [this, this.#top];
     if (rollback === undefined) this.path.onCall(effect, isNew, isParallel);
     else if (isNew && this.path.mayBeAdded(unfinished.startedAt))
       return rollback.skip(unfinished, isParallel);
@@ -361,16 +315,13 @@ export class Workflow {
   #withSequence(name: string, fn: StepFunction): StepFunction {
     return async (...context) => {
       const { scope } = this.#run.functions;
-      if (
-        this.#causes.hasSharedNames(shortDigest(name)) ||
-        (this.#isStrict && this.#outerSteps.has(name))
-      )
-        await this.#sequence.start(this.#isStrict);
+      if (this.#outerSteps.has(scope ? outermostOf(scope).name : name))
+        await this.#sequence.inference?.start();
       const check = (label: string): void => {
         const sequence = scope && this.#nested.get(scope);
         const divergence = sequence && this.errors.wrongBranchError(label, sequence);
         if (divergence !== undefined) this.#run.diverge(divergence);
-        sequence?.names.checkResult();
+        sequence?.inference?.onSettled(true);
       };
       try {
         const result = await fn(...context);
@@ -385,25 +336,6 @@ export class Workflow {
     };
   }
 
-  #createSequence(scope: StepScope | undefined): Sequence {
-    return new Sequence(this.#run, this.#causes, scope, (name, sequence) => {
-      const run = this.#run;
-      if (scope !== undefined) run.functions.interrupt(scope);
-      // A run that is ending no longer holds outcomes back, so its order proves nothing.
-      if (scope === undefined ? run.suspender.isEnding : run.isInterrupted) {
-        sequence.close();
-        return;
-      }
-      if (this.#isStrict) run.diverge(sharedNameError(name, run, sequence));
-      else {
-        run.isRestarting = true;
-        run.beforeNextEffect(run.log.appendMarker(STRICT_MARKER), "its order");
-        this.#snooze();
-      }
-      sequence.close();
-    });
-  }
-
   /** The marker shares the commit of the task's first record, so that it costs none. */
   #mark(): void {
     if (this.#isMarked) return;
@@ -416,12 +348,4 @@ export class Workflow {
     this.#run.options.store.signal.throwIfAborted();
     this.#run.diverge(error as Error);
   };
-}
-
-function sharedNameError(name: string, run: RunState, { names, numbering }: Sequence): Error {
-  return new ReplayDivergedError(
-    `parallel branches share ${name}, and this replay reached it in another order, so a branch could get another's result. ` +
-      `Put the item's ID in that name for new tasks. If a deploy has changed the branches, revert it and run "taskmesh retry ${run.options.task.id}"` +
-      repeatHint(run, "Otherwise, this repeats every branch", numbering.firstOf(names.steps)),
-  );
 }

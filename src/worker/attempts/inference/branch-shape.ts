@@ -3,9 +3,8 @@ import type { CauseRecord } from "./cause-record.js";
 
 /** The recorded calls of one name. */
 interface Usage {
-  count: number;
-  /** How many of them preceded every outcome. */
-  atStart: number;
+  /** Whether any of them preceded every outcome. */
+  isAtStart: boolean;
   /** The places of the first and last outcomes that led to one. -1 is the start of the branches. */
   readonly first: number;
   last: number;
@@ -27,18 +26,13 @@ export class BranchShape {
     for (const id of order) if (record.get(id).after === "") this.#add(id, -1);
     for (const [place, cause] of order.entries())
       for (const id of record.effectsOf(cause)) this.#add(id, place);
-    for (const { atStart, last } of this.#usages.values())
-      if (atStart > 0) this.#lastStart = Math.max(this.#lastStart, last);
+    for (const { isAtStart, last } of this.#usages.values())
+      if (isAtStart) this.#lastStart = Math.max(this.#lastStart, last);
   }
 
   /** Whether a limiter has delayed the start of a branch. */
   get isLimited(): boolean {
     return this.#lastStart >= 0;
-  }
-
-  /** Whether all branches have started with the same name. */
-  get startsAlike(): boolean {
-    return [...this.#usages.values()].filter(({ atStart }) => atStart > 0).length === 1;
   }
 
   nameOf(id: string): string | undefined {
@@ -47,7 +41,7 @@ export class BranchShape {
   }
 
   startsBranches(name: string): boolean {
-    return this.countOf(name).atStart > 0;
+    return this.#usages.get(name)?.isAtStart === true;
   }
 
   causesOf(name: string): ReadonlySet<string | undefined> {
@@ -57,10 +51,6 @@ export class BranchShape {
   /** A limiter around single steps would have queued this name behind the start of every branch. */
   overtakesStarts(name: string): boolean {
     return (this.#usages.get(name)?.first ?? Infinity) < this.#lastStart;
-  }
-
-  countOf(name: string): Readonly<Pick<Usage, "count" | "atStart">> {
-    return this.#usages.get(name) ?? { count: 0, atStart: 0 };
   }
 
   /** The calls of the `catch` block that followed this error. Their names never follow anything else. */
@@ -86,14 +76,13 @@ export class BranchShape {
     const { after = "", obsolete } = this.#record.get(id);
     const [name, cause] = [this.nameOf(id), this.nameOf(after)];
     const usage: Usage = this.#usages.get(name) ?? {
-      ...{ count: 0, atStart: 0, first: place, last: place },
+      ...{ isAtStart: false, first: place, last: place },
       ...{ causes: new Set(), regularCauses: new Set() },
     };
     this.#usages.set(name, usage);
-    usage.count += 1;
     usage.last = place;
     usage.causes.add(cause);
-    if (place < 0) usage.atStart += 1;
+    usage.isAtStart ||= place < 0;
     if (this.#record.get(after).failed !== true) usage.regularCauses.add(cause);
     // It has left the order, but not the calls to which it had led.
     if (obsolete === true)

@@ -23,15 +23,26 @@ export interface Reaction {
   readonly trigger?: Call["trigger"];
 }
 
-export interface BranchCall {
-  readonly call: Call;
+export class BranchCall {
+  isShared = false;
+  #id: string | undefined;
+
+  /** @param previous the previous call of its name, unless the branches have joined since */
+  constructor(
+    readonly call: Call,
+    readonly name: string,
+    readonly reaction: Reaction,
+    readonly previous: BranchCall | undefined,
+  ) {}
+
   /** The same in every run. */
-  readonly id: string;
-  readonly name: string;
-  readonly reaction: Reaction;
-  /** The previous call of its name, unless the branches have joined since. */
-  readonly previous: BranchCall | undefined;
-  isShared: boolean;
+  get id(): string {
+    return (this.#id ??= idOf(this.call));
+  }
+}
+
+export function idOf(call: Call): string {
+  return shortDigest(call.identity ?? call.key);
 }
 
 export interface BranchListener {
@@ -39,7 +50,7 @@ export interface BranchListener {
   onJoin(): void;
   /** The outermost combinator has settled. */
   onSettled(): void;
-  onCall(id: string): void;
+  onCall(call: Call): void;
   onParallel(): void;
   onShared(call: BranchCall): void;
 }
@@ -51,15 +62,12 @@ export class Branches {
   isParallel = false;
   /** Whether one of them has made its combinator reject. */
   hasFailed = false;
-  /** The members of all combinators since the last join. */
-  width = 0;
   /** The number of joins so far. */
   section = 0;
   readonly #turns: Turns;
   readonly #listener: BranchListener;
   /** The latest call of each name, in the order in which the names first appeared. */
   readonly #latest = new Map<string, BranchCall>();
-  readonly #kindCounts = new Map<string, number>();
   #root: Reaction = { parent: undefined, depth: 0, cause: undefined };
   #current = this.#root;
   #currentTurn = 0;
@@ -91,9 +99,9 @@ export class Branches {
     return false;
   }
 
-  /** The calls of this name's kind since the last join. */
-  countOf(name: string): number {
-    return this.#kindCounts.get(kindOf(name)) ?? 0;
+  /** Whether this name, by default any, has been called since the last join. */
+  has(name?: string): boolean {
+    return name === undefined ? this.#latest.size > 0 : this.#latest.has(name);
   }
 
   /** Whether the first name first appeared after the second. */
@@ -102,12 +110,15 @@ export class Branches {
     return names.indexOf(name) > names.indexOf(other);
   }
 
+  isRepeated(name: string): boolean {
+    return this.#latest.get(name)?.previous !== undefined;
+  }
+
   /** Called for `Promise.all` and `Promise.allSettled`, whose members may be branches that have no open call. */
   onCombinator(result: Promise<unknown>, members: readonly unknown[] | undefined): void {
     this.joinIfAlone();
     const combinator = { size: members?.length ?? Infinity, names: this.#names };
     this.#combinators.add(combinator);
-    this.width += combinator.size;
     if (this.#latest.size > 0) this.#setParallel();
     else {
       this.isStarting = true;
@@ -130,15 +141,13 @@ export class Branches {
 
   onCall(call: Call): void {
     this.joinIfAlone();
-    const id = shortDigest(call.identity ?? call.key);
-    this.#listener.onCall(id);
+    this.#listener.onCall(call);
     if (this.#combinators.size > 0 || this.#latest.size > 0) this.#setParallel();
     const reaction = this.#reactionTo(call);
     const name = call.name ?? call.key;
     const previous = this.#latest.get(name);
-    const added: BranchCall = { call, id, name, reaction, previous, isShared: false };
+    const added = new BranchCall(call, name, reaction, previous);
     this.#latest.set(name, added);
-    this.#kindCounts.set(kindOf(name), this.countOf(name) + 1);
     this.open.set(call, added);
     if (call.trigger !== "task" && !HAS_ID.test(name)) this.#names.add(name);
     const mayBeQueued =
@@ -170,16 +179,18 @@ export class Branches {
     this.#listener.onJoin();
     this.#current = this.#root = { parent: undefined, depth: 0, cause: undefined };
     this.#latest.clear();
-    this.#kindCounts.clear();
     this.isParallel = this.hasFailed = false;
-    this.width = 0;
     this.section += 1;
   }
 
   /** Every branch that has run the previous step may reach this name, although only one has so far. */
   #followsItem({ name, reaction: { cause } }: BranchCall): boolean {
     if (cause === undefined || this.hasFailed || HAS_ID.test(name) || !this.isFanOut) return false;
-    if (HAS_ID.test(cause.name)) return this.countOf(cause.name) > 1;
+    if (HAS_ID.test(cause.name)) {
+      for (const other of this.#latest.keys())
+        if (other !== cause.name && kindOf(other) === kindOf(cause.name)) return true;
+      return this.isRepeated(cause.name);
+    }
     const last = this.#latest.get(cause.name);
     return last !== undefined && (last.isShared || last.previous?.reaction === last.reaction);
   }

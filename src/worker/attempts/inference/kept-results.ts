@@ -5,9 +5,9 @@
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { shellQuote } from "../../../contract/presentation.js";
 import type { RunState } from "../replay/run-state.js";
-import { StaleResultError } from "./final-errors.js";
-import { contains } from "./retry-gaps.js";
-import type { UndoneResult } from "./undo-record.js";
+import { StaleResultError } from "../workflow/final-errors.js";
+import { contains } from "../workflow/retry-gaps.js";
+import type { UndoneResult } from "../workflow/undo-record.js";
 
 /** A run has found a stale result. Once the task has rolled back, an operator's retry accepts all of them. */
 const STALE_MARKER = "stale";
@@ -73,14 +73,14 @@ export class KeptResults {
   }
 
   /** Call it before the handler receives a stored result. Returns whether it has stopped the run. */
-  checkStep(name: string, isChild: boolean): boolean {
+  checkStep(name: string): boolean {
     const result = this.#changes.length > 0 ? this.#run.log.find(StepKind.RUN, name) : undefined;
     if (result === undefined) return false;
     const source = this.#oldIds.sourceOf(result.value ?? "", result.position);
     return this.#keep(
       name,
       result.position,
-      source && this.#problem(`step "${name}"`, source, isChild ? source : name),
+      source && this.#problem(`step "${name}"`, source, name.startsWith("child:") ? source : name),
     );
   }
 

@@ -4,14 +4,21 @@
 // iteration has begun. Names alone cannot always show that, so the later calls are checked against their record.
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import type { StepLog } from "../steps/step-log.js";
+import type { StepNames } from "../workflow/step-names.js";
 import { kindOf } from "./blame.js";
 import { LaterLoops } from "./later-loops.js";
-import { contains, firstPositionOf, type Gap, retryAfter, stepNameOf } from "./retry-gaps.js";
+import {
+  contains,
+  firstPositionOf,
+  type Gap,
+  retryAfter,
+  stepNameOf,
+} from "../workflow/retry-gaps.js";
 
 export class RetriedIterations {
   readonly later: LaterLoops;
   readonly #log: StepLog;
-  readonly #prefix: string;
+  readonly #names: StepNames;
   /** `section` is that of the step's parallel branches, if any. */
   readonly #gaps: (Gap & { readonly section: number | undefined })[] = [];
   /** The steps since the first retried one. */
@@ -25,29 +32,47 @@ export class RetriedIterations {
   /** Whether a step has failed since the latest retried one. */
   #hasFailed = false;
 
-  constructor(log: StepLog, prefix: string) {
+  constructor(log: StepLog, names: StepNames) {
     this.later = new LaterLoops(log);
     this.#log = log;
-    this.#prefix = prefix;
+    this.#names = names;
+  }
+
+  /** The name under which this call is stored. */
+  next(kind: StepKind, name: string): string {
+    const names = this.#names;
+    if (this.#log.lastPositionOf("rerun:") < 0 && this.#log.lastPositionOf("rolled-back:") < 0)
+      return names.take(kind, name);
+    while (this.#isObsolete(kind, names.peek(kind, name))) names.take(kind, name);
+    const previous = names.peek(kind, name, -1);
+    const gap = this.#resume(kind, names.peek(kind, name));
+    const path = names.take(kind, gap === undefined ? name : this.#resumedName(kind, name, gap));
+    if (kind === StepKind.RUN) this.later.onNumbered(path, previous);
+    if (kind === StepKind.RUN && this.#gaps.length > 0) this.#called.add(path);
+    return path;
+  }
+
+  /** Only the mesh's numbers receive events, so such a wait takes the first one that no recorded wait has. */
+  #resumedName(kind: StepKind, name: string, { step, to }: Gap): string {
+    if (kind !== StepKind.EVENT) return `${name}@${step}`;
+    for (let number = 2; ; number += 1) {
+      const wait = `${name}#${number}`;
+      const position = firstPositionOf(this.#log, kind, wait) ?? Infinity;
+      if (position >= to && this.#names.peek(kind, wait) === wait) return wait;
+    }
   }
 
   /** Returns the unfinished iteration, if a call of it would otherwise take this name from a later one. */
-  resume(kind: StepKind, name: string): Gap | undefined {
+  #resume(kind: StepKind, name: string): Gap | undefined {
     if (name === this.#resumption?.next) this.#resumption = undefined;
     const gap = this.#resumption;
     return gap && contains(gap, firstPositionOf(this.#log, kind, name)) ? gap : undefined;
   }
 
   /** Whether the name belongs to the `catch` block of an error that is gone. Another item must not take it. */
-  isObsolete(kind: StepKind, name: string): boolean {
+  #isObsolete(kind: StepKind, name: string): boolean {
     const position = this.#hasFailed ? firstPositionOf(this.#log, kind, name) : undefined;
     return this.#reactions.some(({ from, to = 0 }) => contains({ from, to }, position));
-  }
-
-  /** @param previous the last step that was given the same name */
-  onStep(step: string, previous: string): void {
-    this.later.onNumbered(step, previous);
-    if (this.#gaps.length > 0) this.#called.add(step);
   }
 
   onError(): void {
@@ -75,13 +100,15 @@ export class RetriedIterations {
 
   /** An item may have got the number of another if the steps of a gap are now called in another order. */
   hasShifted(step: string, section: number, isParallel: boolean): boolean {
+    if (this.later.hasGrown(step, section)) return true;
     if (isParallel || this.#reactions.length === 0) return false;
     const position = this.#positionOf(step);
     const isInGap = this.#gaps.some((one) => one.section !== section && contains(one, position));
     if (!isInGap || position === undefined) return false;
     for (const one of [position, this.#log.find(StepKind.RUN, step)?.position ?? position]) {
       const retry = retryAfter(this.#log, one);
-      if (one < (this.#reached.get(retry) ?? 0)) return true;
+      if (one < (this.#reached.get(retry) ?? 0))
+        return [...this.#called].some((name) => /#\d+$/.test(name));
       this.#reached.set(retry, one);
       for (const reaction of this.#reactions)
         if (reaction.retry === retry && reaction.from < one) reaction.to ??= one;
@@ -93,9 +120,9 @@ export class RetriedIterations {
     for (const record of this.#log.steps.slice(from + 1, to)) {
       const [next, { position }] = [stepNameOf(record), record];
       if (next === undefined) continue;
-      const isCounterpart = next.startsWith(this.#prefix) && kindOf(next) === kindOf(step);
+      const isCounterpart = next.startsWith(this.#names.prefix) && kindOf(next) === kindOf(step);
       if (isCounterpart && this.#positionOf(next) === position && !this.#called.has(next))
-        return { step: step.slice(this.#prefix.length), next, from: position, to };
+        return { step: step.slice(this.#names.prefix.length), next, from: position, to };
     }
     return undefined;
   }

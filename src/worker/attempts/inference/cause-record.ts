@@ -21,8 +21,6 @@ export interface CauseEntry {
   readonly repeats?: boolean | undefined;
   /** For a name: its calls record `repeats`. */
   readonly members?: true;
-  /** For a name: a limiter makes only some of its calls, and they cannot be told apart. */
-  readonly mixed?: true;
   /** It followed I/O or a native timer. */
   readonly io?: true;
   /** Another order of outcomes could have given its number to another branch. The value identifies its sequence. */
@@ -39,8 +37,6 @@ export interface CauseEntry {
   readonly failed?: true;
   /** It reacted to an error that a retry has removed. No other branch gets its number. */
   readonly obsolete?: true;
-  /** For the start of branches: all of them have finished in some run. */
-  readonly joined?: true;
   /** An operator has retried it, and its new outcome keeps the place of its error. */
   readonly retried?: true;
   /** How many such steps had succeeded when it got its number. */
@@ -50,29 +46,22 @@ export interface CauseEntry {
 }
 
 export class CauseRecord {
+  /** Whether the task may have shared names. Nothing is stored until then. */
+  isActive: boolean;
   readonly #run: RunState;
   readonly #entries = new Map<string, CauseEntry>();
-  /** The earlier attempts that placed each outcome, or that started branches, by `fork`. */
-  readonly #fences = new Map<string, number>();
   readonly #successors = new Map<string, string>();
   readonly #effects = new Map<string, Set<string>>();
   readonly #names = new Set<string>();
+  readonly #counts = new Map<string, number>();
   readonly #sharingSequences = new Set<string>();
   readonly #unwritten = new Map<string, CauseEntry>();
 
   constructor(run: RunState) {
     this.#run = run;
-    for (const [, { value = "", fence }] of run.log.markers("causes:")) {
-      for (const [id, entry] of JSON.parse(value) as [string, CauseEntry][]) {
-        this.#merge(id, entry);
-        if (entry.fork !== undefined) this.#fences.set(entry.fork, fence);
-        if (entry.previous && !this.#fences.has(id)) this.#fences.set(id, fence);
-      }
-    }
-  }
-
-  get isEmpty(): boolean {
-    return this.#entries.size === 0;
+    for (const [, { value = "" }] of run.log.markers("causes:"))
+      for (const [id, entry] of JSON.parse(value) as [string, CauseEntry][]) this.#merge(id, entry);
+    this.isActive = this.#entries.size > 0;
   }
 
   get isFull(): boolean {
@@ -81,11 +70,6 @@ export class CauseRecord {
 
   get(id: string): CauseEntry {
     return this.#entries.get(id) ?? {};
-  }
-
-  /** The earlier attempt that first continued from this outcome, or from this start of branches. */
-  fenceOf(id: string | undefined): number | undefined {
-    return this.#fences.get(id ?? "");
   }
 
   /** The outcome that arrived next. */
@@ -110,10 +94,9 @@ export class CauseRecord {
     return [...(this.#effects.get(id) ?? [])].filter((one) => this.get(one).after === id);
   }
 
-  /** The names of the calls that have led to this name. Undefined stands for the start of the branches. */
-  namesBefore(name: string): (string | undefined)[] {
-    const calls = [...this.#entries.values()].filter((entry) => entry.name === name);
-    return calls.map(({ after = "" }) => this.get(after).name);
+  /** How many calls have this name. */
+  countOf(name: string): number {
+    return this.#counts.get(name) ?? 0;
   }
 
   update(id: string, entry: CauseEntry): void {
@@ -130,6 +113,7 @@ export class CauseRecord {
   }
 
   write(): void {
+    if (!this.isActive) return;
     const entries = [...this.#unwritten];
     this.#unwritten.clear();
     while (entries.length > 0) {
@@ -142,10 +126,10 @@ export class CauseRecord {
   #merge(id: string, entry: CauseEntry): void {
     const { name, after, shared, previous } = entry;
     if (after) this.#effects.set(after, (this.#effects.get(after) ?? new Set<string>()).add(id));
+    if (name && !this.get(id).name) this.#counts.set(name, this.countOf(name) + 1);
     this.#entries.set(id, { ...this.get(id), ...entry });
     if (name !== undefined && entry.added !== true) this.#names.add(name);
     if (shared !== undefined) this.#sharingSequences.add(shared);
-    if (previous === null) this.#fences.delete(id);
     if (typeof previous === "string") this.#successors.set(previous, id);
   }
 }

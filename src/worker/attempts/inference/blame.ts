@@ -1,26 +1,34 @@
 // Chooses the step errors that a task has died of, which `retry --failed` discards. Running any other failed step again
 // could duplicate its fallback.
 import { failureOf } from "../outcome.js";
-import { nameIn } from "../replay/calls.js";
+import { type Call, nameIn } from "../replay/calls.js";
 import { sourcesOf } from "../steps/step-errors.js";
+import { isNextOnBranch, type Received } from "../workflow/final-errors.js";
+import type { NamedStep } from "../workflow/workflow.js";
 
 /** Two such steps may be an attempt and its fallback, called through one helper. */
 const MIN_LOOP_STEPS = 3;
 
-export interface Suspect {
-  readonly step: string;
-  readonly error: unknown;
-  /** The step whose function received the error. Undefined for the handler. */
-  readonly outerStep: string | undefined;
+/** See branches.ts. */
+interface BranchState {
+  readonly section: number;
+  readonly isParallel: boolean;
+  readonly hasCombinator: boolean;
+}
+
+interface Suspect extends Received {
+  readonly branches: BranchState;
+  /** Whether its branch is a member of `Promise.all` or `Promise.allSettled`. */
+  readonly isMember: boolean;
   /** Set if other branches were running. See `Branches.section`. */
   readonly section: number | undefined;
   /** The label of the call with which its branch continued. */
   nextCall?: string;
 }
 
-export class Blame<Received extends Suspect> {
+export class Blame {
   /** In the order in which they arrived. */
-  readonly received: Received[] = [];
+  readonly received: Suspect[] = [];
   /** The steps that have an undo. A rollback reverts them, even if they are compensations. */
   readonly #undoable = new Set<string>();
   /** Whether the handler has thrown directly after an outcome, rather than after I/O that may have failed. */
@@ -38,23 +46,38 @@ export class Blame<Received extends Suspect> {
   >();
   /** The kinds that the handler also calls without an error before them. */
   readonly #regularKinds = new Set<string>();
+  /** The labels of the calls before the first error. Most runs have none, and never examine them. */
+  readonly #unexamined: string[] = [];
+  /** The source code of each step's function. */
+  readonly #code = new Map<string, string>();
 
-  /** By step: the steps of its loop. `kindOf` cannot group names whose IDs have no digits. */
-  readonly #loops = new Map<string, string[]>();
-  /** The same lists, by the code of their function and the first word of their name. */
-  readonly #loopsByCode = new Map<string, string[]>();
+  onStep({ name, fn, policy }: NamedStep): void {
+    if (policy.undo !== undefined) this.#undoable.add(name);
+    if (fn !== undefined) this.#code.set(name, String(fn));
+  }
 
-  onStep(step: string, fn: unknown, hasUndo: boolean): void {
-    if (hasUndo) this.#undoable.add(step);
-    const key = `${firstWordOf(step)} ${String(fn)}`;
-    const loop = this.#loopsByCode.get(key) ?? [];
-    loop.push(step);
-    this.#loopsByCode.set(key, loop);
-    this.#loops.set(step, loop);
+  onError(error: Received, branches: BranchState): void {
+    for (const label of this.#unexamined.splice(0)) this.#examine(label, false, undefined);
+    const section = branches.isParallel ? branches.section : undefined;
+    this.received.push({ ...error, branches, section, isMember: branches.hasCombinator });
+  }
+
+  onCall(call: Call | undefined, followed: readonly Received[]): void {
+    const { branches } = this.received.at(-1) ?? {};
+    const section = branches?.hasCombinator === true ? branches.section : undefined;
+    // The call that follows all branches is not a fallback of the one that happened to finish last.
+    const causes = followed
+      .flatMap(({ id }) => this.received.findLast((one) => one.id === id) ?? [])
+      .filter((one) => isNextOnBranch(one) && (!one.isMember || one.section === section));
+    for (const cause of causes) cause.nextCall = call?.label ?? "submit";
+    if (call === undefined) {
+      if (followed.length > 0) this.#beforeCompensation = this.received.length;
+    } else if (branches === undefined) this.#unexamined.push(call.label);
+    else this.#examine(call.label, causes.length > 0, section);
   }
 
   /** @param section that of the call's parallel branches, if any */
-  onCall(label: string, followsError: boolean, section: number | undefined): void {
+  #examine(label: string, followsError: boolean, section: number | undefined): void {
     const kind = kindOf(label);
     const usage = this.#usages.get(kind) ?? {
       count: 0,
@@ -68,16 +91,12 @@ export class Blame<Received extends Suspect> {
     if (this.received.length === 0) this.#forwardNames.add(name);
     const isOtherBranch =
       !followsError && section === this.received.at(-1)?.section && this.#forwardNames.has(name);
-    if (!isOtherBranch && !this.#undoable.has(nameIn(label))) this.onCompensation();
-  }
-
-  /** Called for anything that may be a hand-written compensation. */
-  onCompensation(): void {
-    this.#beforeCompensation = this.received.length;
+    if (!isOtherBranch && !this.#undoable.has(nameIn(label)))
+      this.#beforeCompensation = this.received.length;
   }
 
   /** The errors that only the ordinary calls of other branches have followed. */
-  get uncompensated(): Received[] {
+  get uncompensated(): Suspect[] {
     return this.received
       .slice(this.#beforeCompensation)
       .filter(({ section }) => section !== undefined);
@@ -87,17 +106,12 @@ export class Blame<Received extends Suspect> {
     this.#beforeWait = this.received.length;
   }
 
-  /** The errors that `thrown` is or wraps. */
-  causesOf(thrown: unknown): Received[] {
-    const sources = sourcesOf(thrown);
-    return this.received.filter(({ error }) => sources.has(error));
-  }
-
   /** The errors that have led the handler, or the function of that step, to throw. */
-  find(thrown: unknown, step?: string): Received[] {
+  find(thrown: unknown, step?: string): Suspect[] {
     const own = this.received.filter(({ outerStep }) => outerStep === step);
     if (own.length === 0) return [];
-    const causes = new Set(this.causesOf(thrown).filter(({ outerStep }) => outerStep === step));
+    const sources = sourcesOf(thrown);
+    const causes = new Set(own.filter(({ error }) => sources.has(error)));
     const recent = new Set(this.received.slice(this.#beforeWait));
     const replaced = this.#replacedKinds();
     const ranked = own.toSorted(
@@ -109,7 +123,7 @@ export class Blame<Received extends Suspect> {
     const isCollected = collected !== undefined && this.#isItem(collected);
     const reactions = new Set([undefined, collected && this.#reactionTo(collected)]);
     const leadKinds = new Set(Array.from(leads, ({ step }) => kindOf(step)));
-    const isSibling = (one: Received): boolean =>
+    const isSibling = (one: Suspect): boolean =>
       (leadKinds.has(kindOf(one.step)) || !replaced.has(kindOf(one.step))) &&
       sections.has(one.section) &&
       reactions.has(this.#reactionTo(one)) &&
@@ -118,16 +132,17 @@ export class Blame<Received extends Suspect> {
       causes.size > 0
         ? undefined
         : (collected ?? own.findLast((one) => this.isDeliberate && recent.has(one)));
+    const loop = this.#loopOf(last?.step ?? "");
     return own
       .filter(
         (one) =>
-          leads.has(one) || isSibling(one) || (!this.#isItem(one) && this.#isInLoopOf(last, one)),
+          leads.has(one) || isSibling(one) || (!this.#isItem(one) && isBareItemOf(loop, one)),
       )
       .flatMap((one) => [one, ...this.find(one.error, one.step)]);
   }
 
   /** A handler that has collected the failures of its items throws an error of its own, often after an alert. */
-  #lastCollected(own: Received[], recent: Set<Received>, thrown: unknown): Received | undefined {
+  #lastCollected(own: Suspect[], recent: Set<Suspect>, thrown: unknown): Suspect | undefined {
     const { message } = failureOf(thrown).error;
     const quoted = own.findLast(
       (one) => recent.has(one) && message.includes(failureOf(one.error).error.message),
@@ -169,24 +184,29 @@ export class Blame<Received extends Suspect> {
     return new Set(groups.map(([kind]) => kind));
   }
 
-  /** Whether both are items of one sequential loop, and no fallback has followed the second. */
-  #isInLoopOf(last: Received | undefined, { step, nextCall }: Received): boolean {
-    const loop = this.#loops.get(step);
-    if (!loop || loop !== this.#loops.get(last?.step ?? "") || loop.length < MIN_LOOP_STEPS)
-      return false;
-    const isNextItem = this.#loops.get(nameIn(nextCall ?? "")) === loop;
-    return nextCall === undefined || isNextItem || step === loop.at(-1);
+  /** The steps with the same function and first word. `kindOf` cannot group names whose IDs have no digits. */
+  #loopOf(step: string): string[] {
+    return [...this.#code.keys()].filter(
+      (one) =>
+        this.#code.get(one) === this.#code.get(step) && firstWordOf(one) === firstWordOf(step),
+    );
   }
 
-  #isItem({ section, step }: Received): boolean {
+  #isItem({ section, step }: Suspect): boolean {
     return section !== undefined || (this.#usages.get(kindOf(step))?.count ?? 0) > 1;
   }
 
   /** The kind of the fallback or alert that followed the error, if one did. */
-  #reactionTo({ nextCall }: Received): string | undefined {
+  #reactionTo({ nextCall }: Suspect): string | undefined {
     const kind = nextCall === undefined ? undefined : kindOf(nextCall);
     return kind === undefined || this.#regularKinds.has(kind) ? undefined : kind;
   }
+}
+
+/** Whether the step is an item of this sequential loop, and no fallback has followed it. */
+function isBareItemOf(loop: readonly string[], { step, nextCall }: Suspect): boolean {
+  if (loop.length < MIN_LOOP_STEPS || !loop.includes(step)) return false;
+  return nextCall === undefined || loop.includes(nameIn(nextCall)) || step === loop.at(-1);
 }
 
 /** What the steps of different items have in common, such as `send` in `send#2` or in the label `step "send:17"`. */

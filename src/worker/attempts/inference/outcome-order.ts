@@ -18,9 +18,6 @@ const POLL_MS = 100;
 /** How long a strict replay waits for a call that a deploy may have removed, by what else could delay it. */
 const PATIENCE_MS = { nothing: 300, io: 10_000, otherRuns: 35_000, limiter: 300_000 };
 
-/** The fence of the attempt that has continued from the latest outcome. Null for none; undefined if unknown. */
-export type PassedBy = number | null | undefined;
-
 export class OutcomeOrder {
   isStrict = false;
   /** Whether every outcome since the start of the branches has arrived in its recorded place. */
@@ -65,16 +62,6 @@ export class OutcomeOrder {
     return this.#record.get(this.#beforeStart).fork?.slice(START.length);
   }
 
-  get passedBy(): PassedBy {
-    const [record, last = ""] = [this.#record, this.#last];
-    const startedBy = record.fenceOf(record.get(this.#beforeStart).fork);
-    if (this.#delivered.size === 0) return startedBy;
-    const isRecorded = startedBy !== undefined && this.isExact && !record.isFull;
-    return (
-      record.fenceOf(last) ?? (isRecorded && record.effectsOf(last).length === 0 ? null : undefined)
-    );
-  }
-
   /** The outcomes of these branches. */
   get recorded(): string[] {
     const ids = new Set<string>();
@@ -114,21 +101,12 @@ export class OutcomeOrder {
     }
   }
 
-  onJoin(): void {
-    this.#beforeStart = this.#last ?? this.#beforeStart;
+  /** @param last the outcome before the join */
+  onJoin(last = this.#last): void {
+    this.#beforeStart = last ?? this.#beforeStart;
     this.#start = this.#last = this.#covered = undefined;
     this.#delivered.clear();
     this.isExact = true;
-  }
-
-  /** Whether the record has every call that the branches made before a retry. */
-  get hasJoined(): boolean {
-    return this.#record.get(this.#start ?? "").joined === true;
-  }
-
-  recordJoin(): void {
-    if (this.#start !== undefined && !this.hasJoined)
-      this.#record.update(this.#start, { joined: true });
   }
 
   onCall(id: string): void {
@@ -194,6 +172,14 @@ export class OutcomeOrder {
 
   stop(): void {
     this.#stopWaiting?.();
+  }
+
+  /** Releases the outcomes that are held back. */
+  close(): void {
+    this.isStrict = false;
+    this.stop();
+    for (const turn of this.#turns.waiting) turn.isEarly = undefined;
+    this.#turns.schedule();
   }
 
   /** The run keeps its slot meanwhile. */

@@ -26,17 +26,11 @@ export class RetriedBranches {
   readonly #record: CauseRecord;
   readonly #order: OutcomeOrder;
   readonly #branches: Branches;
-  /** The names of all retried steps so far. */
-  readonly #retriedNames: string[] = [];
   /** The names that `catch` blocks have called. */
   readonly #reactionNames = new Set<string | undefined>();
   #resumed: Resumed | undefined;
   #lazyShape: BranchShape | undefined;
   #hasSharedNames: boolean | undefined;
-  /** Whether the error of the latest retried step had let another item start. */
-  #hasFreedSlot = false;
-  #hasRetries = false;
-  #hasErrors = false;
 
   constructor(record: CauseRecord, order: OutcomeOrder, branches: Branches) {
     this.#record = record;
@@ -48,22 +42,17 @@ export class RetriedBranches {
     return this.#resumed !== undefined;
   }
 
-  /** Whether a branch that is retried now may be queued ahead of the stored calls of the resumed one. */
-  get mayHaveRival(): boolean {
-    const { step } = this.#resumed ?? {};
-    if (step?.call.stored === undefined || !this.#shape.isLimited) return false;
-    return [...this.silent].some(
-      ({ name, call }) =>
-        name === step.name && (call.stored?.fence ?? Infinity) > (step.call.stored?.fence ?? 0),
-    );
-  }
-
   /** Called when a failed step runs again. Its outcome keeps its place only if a shared name depends on that. */
   onRerun(id: string): void {
     const record = this.#record;
     this.#order.replaced.add(id);
     const followers = this.#shape.followersOf(id);
-    const isShared = (one: string): boolean => record.get(one).shared !== undefined;
+    // If the items have IDs, a name without one may be shared before its second call.
+    const firstCalls = this.#order.recorded.filter((one) => record.get(one).after === "");
+    const minCalls = [id, ...firstCalls].every((one) => record.get(one).kind) ? 1 : 2;
+    const isShared = (one: string): boolean =>
+      record.get(one).shared !== undefined &&
+      record.countOf(record.get(one).name ?? "") >= minCalls;
     this.#hasSharedNames ??= this.#order.recorded.some(isShared);
     const isNeeded =
       followers.some(isShared) || (this.#shape.hasFreedSlot(id) && this.#hasSharedNames);
@@ -76,21 +65,12 @@ export class RetriedBranches {
     this.#resumed = undefined;
     if (step === undefined || !this.#branches.isParallel) return;
     const { failed, retried } = this.#record.get(step.id);
-    this.#hasRetries ||= failed === true && step.call.hasFailed !== true;
     if (step.call.hasFailed === true) {
-      this.#hasErrors = true;
       if (failed !== true) this.#record.update(step.id, { failed: true });
     } else if (retried === true) {
       this.#resumed = { step, names: new Set([shortDigest(step.name)]) };
-      this.#retriedNames.push(step.name);
-      this.#hasFreedSlot = this.#shape.hasFreedSlot(step.id);
       this.silent.add(step);
     }
-  }
-
-  /** Called when every branch has finished. */
-  onSettled(): void {
-    if (this.#hasErrors) this.#order.recordJoin();
   }
 
   /** Returns the suffix for a call of the resumed branch, or undefined if it may belong to another. */
@@ -113,47 +93,13 @@ export class RetriedBranches {
   }
 
   /** Whether a retried branch may have put a call of this name ahead of this recorded one. */
-  mayHaveShifted({ id, name, reaction: { cause, trigger } }: BranchCall): boolean {
-    const [record, branches] = [this.#record, this.#branches];
-    if (this.#retriedNames.length === 0 || HAS_ID.test(name) || !branches.isFanOut) return false;
-    const [{ after, follows = 0, shared }, digest] = [record.get(id), shortDigest(name)];
-    if ((branches.hasFailed && shared === undefined) || this.#reactionNames.has(digest))
-      return false;
-    if ((cause?.id !== after || trigger !== undefined) && !this.#mayMove(digest)) return true;
-    // A fallback first appears after the names that follow it, and an unfinished record shows no surplus.
-    const mayFollowAny =
-      this.#hasErrors && !this.#order.hasJoined && !this.#shape.startsBranches(digest);
-    return (
-      follows < this.silent.size &&
-      !this.#isDirect(digest) &&
-      [...this.silent].some(
-        (one) => one.id !== after && (mayFollowAny || branches.isDownstream(name, one.name)),
-      )
+  mayHaveShifted({ id, name }: BranchCall): boolean {
+    const [{ after, follows = 0 }, digest] = [this.#record.get(id), shortDigest(name)];
+    if (this.silent.size <= follows || HAS_ID.test(name) || !this.#branches.isFanOut) return false;
+    if (this.#isDirect(digest) || this.#reactionNames.has(digest)) return false;
+    return [...this.silent].some(
+      (one) => one.id !== after && this.#branches.isDownstream(name, one.name),
     );
-  }
-
-  /** Whether this new call shows that a retried branch has taken the number of another. */
-  isSurplus({ name, reaction: { cause } }: BranchCall): boolean {
-    if (!this.#hasRetries || cause === undefined || HAS_ID.test(name)) return false;
-    const digest = shortDigest(name);
-    const [{ count, atStart }, { width }] = [this.#shape.countOf(digest), this.#branches];
-    if (!this.#record.hasName(digest) || this.#reactionNames.has(digest)) return false;
-    const isOld = this.#record.fenceOf(cause.id) !== undefined && cause.call.stored !== undefined;
-    const mayStartBranch = atStart > 0 && count < width && !this.#order.hasJoined;
-    if (isOld && !mayStartBranch && cause.call.hasFailed !== true) return true;
-    // A queued branch that calls a name twice looks like two branches.
-    return (
-      this.#retriedNames.includes(name) && atStart < width && this.#branches.countOf(name) > width
-    );
-  }
-
-  /** Whether a call keeps its number although it follows another outcome than before. */
-  #mayMove(name: string): boolean {
-    const [{ count, atStart }, { width }] = [this.#shape.countOf(name), this.#branches];
-    if (atStart === 0) return !this.isResuming && !this.#isDirect(name);
-    if (!this.#shape.startsAlike) return false;
-    // Branches start in the order of their items, and so do the items of a pool of workers.
-    return count <= width || (atStart >= width && this.#hasFreedSlot);
   }
 
   get #shape(): BranchShape {

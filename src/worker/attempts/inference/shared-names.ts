@@ -2,27 +2,20 @@
 //
 // It is if the same outcome led to it, or if the replay has repeated the recorded order of outcomes exactly. A call is
 // never renumbered by its cause, because the outcome that led to it may only have freed a slot of a limiter.
+// Recording costs more than a step does, so it is deferred until a name may be shared.
 // See docs/internals/decisions/0043-checked-replay.md.
+import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { shortDigest } from "../mesh-requests.js";
-import { type Call, isStep, nameIn, type RecordedCall } from "../replay/calls.js";
+import { type Call, isStep, labelFor, nameIn, type RecordedCall } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
-import type { StoredStep } from "../steps/step-log.js";
 import type { ResponseOrder, Turns } from "../replay/turns.js";
 import { kindOf } from "./blame.js";
-import { type BranchCall, Branches, HAS_ID } from "./branches.js";
-import { CallOrigins, isSameKind } from "./call-origins.js";
+import { type BranchCall, Branches, HAS_ID, idOf } from "./branches.js";
+import { CallOrigins, isSameKind, type Origin } from "./call-origins.js";
 import type { CauseRecord } from "./cause-record.js";
-import { isResponse, OutcomeOrder, type PassedBy } from "./outcome-order.js";
+import type { CallHistory } from "./inference.js";
+import { isResponse, OutcomeOrder } from "./outcome-order.js";
 import { RetriedBranches } from "./retried-branches.js";
-
-export interface CallHistory {
-  /** What earlier runs have stored under the call's name. */
-  readonly stored: Pick<StoredStep, "position"> | undefined;
-  /** The step runs again, although the handler has received its error. */
-  readonly isRerun?: boolean;
-  /** The step is unfinished, but has committed nested steps or announced an undo. */
-  readonly hasEffects?: boolean;
-}
 
 interface Claim extends CallHistory {
   readonly call: BranchCall;
@@ -61,6 +54,13 @@ export class SharedNames implements ResponseOrder {
   #unrecorded: { readonly name: string; readonly position: number } | undefined;
   /** Whether a limiter's queue may have another order, in which case a matching cause is a coincidence. */
   #isReordered = false;
+  /** What has not been recorded since the last join. Undefined once the recording has started. */
+  #deferred: (() => unknown)[] | undefined;
+  #lastDelivered: BranchCall | undefined;
+  /** Whether these branches have had a name without an ID, and anything but a successful step with such a name. */
+  #seen = { bareName: false, other: false };
+  /** The names that would have stopped a strict replay, had they been repeated. */
+  readonly #excused = new Set<string>();
   #retried: RetriedBranches;
   #isNextResumed = false;
   #hasAssumed = false;
@@ -71,8 +71,10 @@ export class SharedNames implements ResponseOrder {
     turns: Turns,
     record: CauseRecord,
     sequence: string,
+    readonly canRestart: boolean,
     onAmbiguous: (name: string) => void,
   ) {
+    this.#deferred = record.isActive ? undefined : [];
     this.#run = run;
     this.#turns = turns;
     turns.responseOrder = this;
@@ -82,15 +84,13 @@ export class SharedNames implements ResponseOrder {
     this.order = new OutcomeOrder(run, turns, record, sequence);
     this.branches = new Branches(turns, {
       onJoin: () => this.#onJoin(),
-      onSettled: () => {
-        this.order.leading.clear();
-        if (!run.isClosed) this.#retried.onSettled();
-      },
-      onCall: (id) => this.order.onCall(id),
-      onParallel: () => {
-        this.order.onParallel();
-        for (const call of this.branches.open.values()) this.#store(call);
-      },
+      onSettled: () => this.#track(() => this.order.leading.clear()),
+      onCall: (call) => this.#track(() => this.order.onCall(idOf(call))),
+      onParallel: () =>
+        this.#track(() => {
+          this.order.onParallel();
+          for (const { call } of this.#claims.values()) this.#store(call);
+        }),
       onShared: (call) => this.#store(call),
     });
     this.origins = new CallOrigins(
@@ -108,6 +108,10 @@ export class SharedNames implements ResponseOrder {
     return this.#trusted !== undefined;
   }
 
+  get isResuming(): boolean {
+    return this.#retried.isResuming;
+  }
+
   /** The steps that the branches have called. */
   get steps(): string[] {
     return [...this.#claims.values()].flatMap(({ call: { call } }) =>
@@ -116,11 +120,17 @@ export class SharedNames implements ResponseOrder {
   }
 
   /** The calls of `ctx.patched` are numbered like those of a shared name, so a replay in another order restarts. */
-  onPatched(): PassedBy {
-    const { order, branches } = this;
-    branches.joinIfAlone();
+  onPatched(): void {
+    this.branches.joinIfAlone();
+    if (this.branches.isParallel) this.#startRecording();
     if (this.#mayBeQueued) this.#stop("ctx.patched");
-    return this.#retried.isResuming ? null : order.passedBy;
+  }
+
+  /** Reading a stack is slow. Only the first call of the branches needs it before their names repeat. */
+  originOf(name: string): Origin | Promise<Origin> {
+    this.branches.joinIfAlone();
+    if (this.branches.has(labelFor({ kind: StepKind.RUN, name }))) this.#startRecording();
+    return this.#deferred && this.branches.has() ? {} : this.origins.read(name);
   }
 
   /** What to append to the name of the next call. See retried-branches.ts. */
@@ -133,20 +143,22 @@ export class SharedNames implements ResponseOrder {
   }
 
   onCall(call: Call): void {
+    const name = call.name ?? call.key;
+    this.branches.joinIfAlone();
+    if (this.branches.has(name)) this.#startRecording();
     if (this.#isNextResumed) this.#retried.open.add(call);
     else this.branches.onCall(call);
     this.#isNextResumed = false;
-    if (this.branches.hasCombinator && call.name !== undefined)
-      this.origins.checkMixed(
-        call.name,
-        call.trigger === "task" && this.branches.open.get(call)?.reaction.trigger !== undefined,
-      );
+    if (this.#excused.has(name)) this.#stop(name);
+    const isBare = !HAS_ID.test(name);
+    this.#note(isBare, !isBare || !isStep(call));
   }
 
   /** Call it for an admitted step, in a function that its caller is awaiting. Returns whether it may continue. */
   confirm(step: Call): boolean {
     const call = this.branches.open.get(step);
     if (call === undefined || !this.branches.isFanOut) return true;
+    if (this.#deferred && call !== this.branches.open.values().next().value) return true;
     const { id, name, reaction } = call;
     const isOwn = this.origins.confirm(nameIn(name), id, reaction.cause === undefined);
     if (!this.#moved.has(name)) return true;
@@ -158,6 +170,12 @@ export class SharedNames implements ResponseOrder {
     if (this.#retried.open.delete(delivered)) return;
     const call = this.branches.onDelivered(delivered);
     if (call === undefined) return;
+    this.#lastDelivered = call;
+    this.#note(false, delivered.hasFailed === true);
+    this.#track(() => this.#place(call));
+  }
+
+  #place(call: BranchCall): void {
     const { isNew = false } = this.#claims.get(call.id) ?? {};
     this.#retried.onDelivered(call);
     const hasPlace = this.order.hasPlace(call.id);
@@ -176,10 +194,14 @@ export class SharedNames implements ResponseOrder {
   }
 
   onResponse(id: string): void {
-    const { order, branches } = this;
-    if (!branches.isParallel) {
-      if (branches.hasCombinator) order.leading.add(id);
-    } else if (!this.#retried.isResuming || order.hasPlace(id)) {
+    const { isParallel, hasCombinator } = this.branches;
+    if (isParallel) this.#track(() => this.#placeResponse(id));
+    else if (hasCombinator) this.#track(() => this.order.leading.add(id));
+  }
+
+  #placeResponse(id: string): void {
+    const { order } = this;
+    if (!this.#retried.isResuming || order.hasPlace(id)) {
       this.#isReordered ||= !order.isStrict && order.hasPlace(id) && order.expected !== id;
       this.#retried.onDelivered(undefined);
       order.onDelivered(id, true);
@@ -189,10 +211,10 @@ export class SharedNames implements ResponseOrder {
   /** Returns a promise unless the call may use its name immediately. */
   admit(admitted: Call, history: CallHistory): Promise<void> | undefined {
     const call = this.branches.open.get(admitted);
-    if (call === undefined) {
-      if (this.#retried.mayHaveRival) this.#stop(admitted.name ?? admitted.label);
-      return undefined;
-    }
+    return call && this.#track(() => this.#claim(call, history));
+  }
+
+  #claim(call: BranchCall, history: CallHistory): Promise<void> | undefined {
     const { after, previous, added } = this.#record.get(call.id);
     const claim: Claim = {
       ...history,
@@ -223,13 +245,13 @@ export class SharedNames implements ResponseOrder {
 
   /** Call it between turns. Returns whether it has admitted a call, which must continue before the next turn. */
   advance(): boolean {
+    if (this.#deferred) return false;
     const { open } = this.#retried;
     if (this.order.isStrict && open.size > 0) {
       for (const turn of this.#turns.waiting) turn.isEarly = !open.has(turn.call);
       return false;
     }
     if (!this.#turns.hasRequests) this.#retried.dropReactions((id) => this.#claims.has(id));
-    for (const name of this.#moved) if (this.origins.isMixed(name)) this.#stop(name);
     const count = this.#waitingCount;
     let mayWait = this.#doubts.size > 0 && this.#canContinueExactly;
     for (const [claim, resolve] of this.#doubts) {
@@ -251,9 +273,25 @@ export class SharedNames implements ResponseOrder {
     return this.#waitingCount < count;
   }
 
-  /** Called when the handler or function has returned. */
-  checkResult(): void {
-    this.branches.joinIfAlone();
+  #track<Value>(record: () => Value): Value | undefined {
+    if (this.#deferred === undefined) return record();
+    this.#deferred.push(record);
+    return undefined;
+  }
+
+  /** After a wait or an error, the second call of a name may come only in another run. */
+  #note(isBareName: boolean, isOther: boolean): void {
+    const seen = this.#seen;
+    seen.bareName ||= isBareName;
+    seen.other ||= isOther;
+    if (seen.bareName && seen.other && this.branches.isParallel) this.#startRecording();
+  }
+
+  #startRecording(): void {
+    const deferred = this.#deferred ?? [];
+    this.#deferred = undefined;
+    this.#record.isActive = true;
+    for (const record of deferred) record();
   }
 
   /** Delaying a call could then change the winner. */
@@ -324,6 +362,13 @@ export class SharedNames implements ResponseOrder {
   }
 
   #onJoin(): void {
+    this.origins.onJoin();
+    if (this.#deferred) {
+      const last = this.#lastDelivered;
+      this.#deferred = [() => this.order.onJoin(last?.id)];
+      this.#seen = { bareName: false, other: false };
+      return;
+    }
     if (!this.order.isExact) this.#checkTrusted();
     const { calls } = this.#run;
     const { name, position = 0 } = this.#unrecorded ?? {};
@@ -335,8 +380,8 @@ export class SharedNames implements ResponseOrder {
     this.#retried = new RetriedBranches(this.#record, this.order, this.branches);
     this.#isReordered = this.#hasAssumed = false;
     for (const state of [this.#claims, this.#extended, this.#drifted, this.#moved]) state.clear();
+    this.#excused.clear();
     this.order.onJoin();
-    this.origins.onJoin();
   }
 
   /** Whether a new call may have taken the place of a recorded one. */
@@ -364,8 +409,8 @@ export class SharedNames implements ResponseOrder {
   #judge(claim: Claim, mayWait: boolean): boolean {
     const verdict = this.#isStopped ? "wait" : this.#verdictOn(claim, mayWait);
     if (verdict === "ambiguous") this.#stop(claim.call.name);
-    if (verdict === "ambiguous" || verdict === "wait") return false;
-    claim.verdict = verdict;
+    if (this.#isStopped || verdict === "wait") return false;
+    claim.verdict = verdict === "assumed" ? verdict : "own";
     this.#hasAssumed ||= verdict === "assumed";
     this.#store(claim.call);
     return !this.#isStopped;
@@ -412,7 +457,7 @@ export class SharedNames implements ResponseOrder {
     const { cause } = call.reaction;
     if (stored === undefined) {
       const isTwin = previous?.verdict === "assumed" && previous.call.reaction === call.reaction;
-      return isTwin || this.#retried.isSurplus(call) ? "ambiguous" : "own";
+      return isTwin ? "ambiguous" : "own";
     }
     if (call.isShared) this.#unrecorded ??= { name: call.name, position: stored.position };
     const leader = cause && this.#claims.get(cause.id);
@@ -430,7 +475,7 @@ export class SharedNames implements ResponseOrder {
   #mayHaveRival({ name, reaction }: BranchCall, after: string): boolean {
     if (HAS_ID.test(name) || !this.branches.isFanOut || this.#isRacing) return false;
     if (after !== "") return !this.order.isStrict && !this.#claims.has(after);
-    return reaction.cause !== undefined && this.#record.namesBefore(shortDigest(name)).length > 1;
+    return reaction.cause !== undefined && this.#record.countOf(shortDigest(name)) > 1;
   }
 
   /** The name was not shared, but another branch may have reached it first this time. */
@@ -460,6 +505,7 @@ export class SharedNames implements ResponseOrder {
 
   /** Records an admitted call, and does so again if it becomes shared. */
   #store(call: BranchCall): void {
+    if (this.#deferred) return;
     const { id, name, isShared, reaction } = call;
     const { verdict, isUnused = false, isNew = false } = this.#claims.get(id) ?? {};
     if (verdict === "assumed" && isShared) this.#stop(name);
@@ -488,11 +534,16 @@ export class SharedNames implements ResponseOrder {
   }
 
   #report(name: string): void {
-    this.#run.log.addNotice("shared-name", nameIn(name));
+    if (this.#isRepeated(name)) this.#run.log.addNotice("shared-name", nameIn(name));
+  }
+
+  #isRepeated(name: string): boolean {
+    return this.branches.isRepeated(name) || this.#record.countOf(shortDigest(name)) > 1;
   }
 
   #stop(name: string): void {
     if (this.#isStopped) return;
+    if (!this.canRestart && !this.#isRepeated(name)) return void this.#excused.add(name);
     this.#isStopped = true;
     this.#onAmbiguous(name);
   }

@@ -4,11 +4,10 @@
 // although each keeps its order. Two stack traces can show the kind:
 // - The asynchronous one names the member of `Promise.all` that awaits a step. It needs V8, and promises that have one
 //   subscriber each. It exists only after the call has returned, so a strict replay delays the numbering.
-// - The synchronous one shows whether a limiter has made the call. If the limiter's code is not recognized, it can still
-//   show that there are two kinds, and the name is *mixed*.
+// - The synchronous one shows whether a limiter has made the call.
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import { shortDigest } from "../mesh-requests.js";
-import { labelFor, nameIn } from "../replay/calls.js";
+import { labelFor } from "../replay/calls.js";
 import { PACKAGE, readStack, RUNTIME_MODULE } from "../steps/timer-hook.js";
 import { HAS_ID } from "./branches.js";
 import type { CauseEntry, CauseRecord } from "./cause-record.js";
@@ -27,12 +26,6 @@ const starters = new Set<string>();
 
 export type Origin = Pick<CauseEntry, "origin" | "repeats">;
 
-/** A numbered name, and the ID of its call. */
-export interface Numbered {
-  readonly name: string;
-  readonly id: string;
-}
-
 export class CallOrigins {
   readonly #record: CauseRecord;
   readonly #order: OutcomeOrder;
@@ -40,12 +33,10 @@ export class CallOrigins {
   /** By name: whether a limiter made its first call. */
   readonly #isLimited = new Map<string, boolean>();
   /** By name: the numbers that are kept for calls of the other kind. */
-  readonly #reserved = new Map<string, Numbered[]>();
+  readonly #reserved = new Map<string, string[]>();
   readonly #origins = new Map<string, Origin>();
   /** By name, if it starts branches: the members that have called it. */
   readonly #members = new Map<string, Set<number>>();
-  /** By name: the shallowest stack of any call, and that of a call that had waited for another task. */
-  readonly #depths = new Map<string, { any: number; queued: number }>();
 
   /** @param isStarting whether a combinator's members are starting, without having waited for another task */
   constructor(record: CauseRecord, order: OutcomeOrder, isStarting: () => boolean) {
@@ -59,7 +50,7 @@ export class CallOrigins {
   }
 
   onJoin(): void {
-    for (const state of [this.#reserved, this.#origins, this.#members, this.#depths]) state.clear();
+    for (const state of [this.#reserved, this.#origins, this.#members]) state.clear();
   }
 
   /** Call it synchronously when the handler starts a step, and await a promise directly. */
@@ -84,37 +75,18 @@ export class CallOrigins {
     return isSameKind(record.get(id), { repeats });
   }
 
-  take(name: string, origin: Origin, next: () => Numbered): string {
+  take(name: string, origin: Origin, next: () => string): string {
     const isKnown = !HAS_ID.test(name) && (origin.repeats ?? origin.origin) !== undefined;
-    if (!isKnown) return (this.#reserved.get(name)?.shift() ?? next()).name;
+    if (!isKnown) return this.#reserved.get(name)?.shift() ?? next();
     const reserved = this.#reserved.get(name) ?? [];
     this.#reserved.set(name, reserved);
     for (let index = 0; ; index += 1) {
       const candidate = (reserved[index] ??= next());
-      if (!this.#fits(candidate.id, origin)) continue;
+      if (!this.#fits(digestOf(candidate), origin)) continue;
       reserved.splice(index, 1);
-      this.#origins.set(candidate.id, origin);
-      return candidate.name;
+      this.#origins.set(digestOf(candidate), origin);
+      return candidate;
     }
-  }
-
-  /** A call with a shallower stack than a queued one has bypassed the limiter. Call it synchronously. */
-  checkMixed(label: string, isQueued: boolean): void {
-    if (this.#isLimited.get(nameIn(label)) !== false || this.#hasMembers(nameIn(label))) return;
-    const depths = this.#depths.get(label) ?? { any: Infinity, queued: Infinity };
-    this.#depths.set(label, depths);
-    const isMixed = readStack(undefined, STACK_DEPTH, (stack) => {
-      const { length } = framesOf(stack);
-      depths.any = Math.min(depths.any, length);
-      if (isQueued) depths.queued = Math.min(depths.queued, length);
-      return depths.any < depths.queued && depths.queued < Infinity;
-    });
-    if (isMixed && !this.isMixed(label)) this.#record.update(shortDigest(label), { mixed: true });
-  }
-
-  isMixed(label: string): boolean {
-    const { members, mixed = false } = this.#record.get(shortDigest(label));
-    return mixed && members !== true;
   }
 
   #hasMembers(name: string): boolean {
@@ -161,8 +133,8 @@ export function isSameKind(a: Origin, b: Origin): boolean {
   return a.origin === undefined || b.origin === undefined || a.origin === b.origin;
 }
 
-function digestOf(name: string): string {
-  return shortDigest(labelFor({ kind: StepKind.RUN, name }));
+export function digestOf(name: string, kind: StepKind = StepKind.RUN): string {
+  return shortDigest(labelFor({ kind, name }));
 }
 
 function memberIn(stack: readonly NodeJS.CallSite[]): number | undefined {

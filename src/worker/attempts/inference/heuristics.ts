@@ -1,0 +1,247 @@
+// Implements `Inference` by combining the parts of this folder.
+import { StepKind, type Suspension } from "../../../gen/mesh/v1/steps.js";
+import { shortDigest } from "../mesh-requests.js";
+import { type Call, labelFor, ReplayDivergedError } from "../replay/calls.js";
+import { never, type RunState } from "../replay/run-state.js";
+import type { Submission } from "../workflow/child-record.js";
+import type { Received } from "../workflow/final-errors.js";
+import { firstPositionOf, repeatHint } from "../workflow/retry-gaps.js";
+import type { Sequence } from "../workflow/sequence.js";
+import type { NamedStep } from "../workflow/workflow.js";
+import { Blame } from "./blame.js";
+import { digestOf, type Origin } from "./call-origins.js";
+import { CauseRecord } from "./cause-record.js";
+import type { CallHistory, Inference } from "./inference.js";
+import { KeptResults } from "./kept-results.js";
+import { RetriedIterations } from "./retried-iterations.js";
+import { SharedNames } from "./shared-names.js";
+
+/** Makes the task's later replays strict. See outcome-order.ts. */
+const STRICT_MARKER = "strict";
+/** For a strict replay that gives up its slot while it waits for another. */
+const LOCK_SNOOZE_MS = 2_000;
+
+/** What the sequences of one run share. */
+interface RunParts {
+  readonly run: RunState;
+  readonly snooze: (extra?: Partial<Suspension>) => void;
+  readonly record: CauseRecord;
+  readonly blame: Blame;
+  readonly kept: KeptResults;
+  readonly isStrict: boolean;
+}
+
+export function createInference(
+  run: RunState,
+  top: Sequence,
+  snooze: RunParts["snooze"],
+): Inference {
+  const [{ log }, record] = [run, new CauseRecord(run)];
+  // Steps that run again must keep their places among shared names.
+  const isStrict =
+    log.findMarker(STRICT_MARKER) !== undefined ||
+    (log.lastPositionOf("rolled-back:") >= 0 && record.isActive) ||
+    (log.lastPositionOf("rerun:") >= 0 && record.hasSharedNames());
+  run.beforeAppend.push(() => record.write());
+  const [blame, kept] = [new Blame(), new KeptResults(run)];
+  return new Heuristics({ run, snooze, record, blame, kept, isStrict }, top);
+}
+
+class Heuristics implements Inference {
+  readonly #parts: RunParts;
+  readonly #sequence: Sequence;
+  readonly #id: string;
+  readonly #names: SharedNames;
+  readonly #retried: RetriedIterations;
+  #unlock: (() => void) | undefined;
+
+  constructor(parts: RunParts, sequence: Sequence) {
+    const [{ run, record, isStrict }, { scope, turns, numbering }] = [parts, sequence];
+    this.#parts = parts;
+    this.#sequence = sequence;
+    this.#id = scope === undefined ? "" : shortDigest(scope.name);
+    this.#retried = new RetriedIterations(run.log, numbering);
+    this.#names = new SharedNames(run, turns, record, this.#id, !isStrict, (name) =>
+      this.#stop(name),
+    );
+  }
+
+  get isParallel(): boolean {
+    return this.#names.branches.isParallel;
+  }
+
+  get isProvisional(): boolean {
+    return this.#names.isProvisional;
+  }
+
+  get isResuming(): boolean {
+    return this.#names.isResuming;
+  }
+
+  get uncompensated(): readonly Received[] {
+    return this.#parts.blame.uncompensated;
+  }
+
+  nested(sequence: Sequence): Inference {
+    return new Heuristics(this.#parts, sequence);
+  }
+
+  start(): Promise<void> | undefined {
+    const { run, record, snooze, isStrict } = this.#parts;
+    const isLimited = record.hasSharedNames(this.#id) && run.thread.isLimited(run.type);
+    const isInner = this.#sequence.scope?.parent !== undefined && !record.hasSharedNames(this.#id);
+    if (!(isStrict || isLimited) || isInner) return undefined;
+    this.#names.order.isStrict = true;
+    const leave = this.#sequence.scope ? undefined : () => snooze({ snoozeMs: LOCK_SNOOZE_MS });
+    const { granted, unlock } = run.thread.lock(run, leave);
+    this.#unlock = unlock;
+    return run.suspender.track(() => granted);
+  }
+
+  /** An event keeps the name that its sender uses. */
+  nameOf(kind: StepKind, name: string, origin: Origin = {}): string {
+    const [{ record }, names] = [this.#parts, this.#names];
+    const suffix = kind === StepKind.EVENT ? "" : names.suffixFor(labelFor({ kind, name }));
+    const next = (): string => {
+      const numbered = this.#retried.next(kind, name + suffix);
+      return record.isActive && record.get(digestOf(numbered, kind)).obsolete ? next() : numbered;
+    };
+    return kind === StepKind.RUN ? names.origins.take(name + suffix, origin, next) : next();
+  }
+
+  nameOfStep(name: string): string | Promise<string> {
+    const origin = this.#names.originOf(name);
+    if (!(origin instanceof Promise)) return this.nameOf(StepKind.RUN, name, origin);
+    return (async () => this.nameOf(StepKind.RUN, name, await origin))();
+  }
+
+  requestIdOf(subject: string): string {
+    return this.#names.order.requestIdOf(subject);
+  }
+
+  admit(call: Call, history: CallHistory): Promise<void> | undefined {
+    const admitted = this.#names.admit(call, history);
+    if (this.#unlock === undefined) return admitted;
+    const isNew =
+      !history.stored && !history.isRerun && call.label === (call.identity ?? call.label);
+    return Promise.resolve(admitted).then(() => {
+      if (isNew && this.#names.order.expected === undefined) this.#unlock?.();
+    });
+  }
+
+  admitRequest(
+    child: Submission | undefined,
+    position: number | undefined,
+    isNew: boolean,
+  ): Promise<void> | undefined {
+    this.#names.branches.joinIfAlone();
+    if (child && this.#parts.kept.checkChild(child, position)) return never();
+    return isNew ? this.#names.admitEffect() : undefined;
+  }
+
+  confirm(call: Call, { given, name }: NamedStep): boolean {
+    const [{ run, kept }, { section, isParallel }] = [this.#parts, this.#names.branches];
+    if (!this.#names.confirm(call)) return false;
+    if (this.#retried.hasShifted(name, section, isParallel) && !run.log.isRollingBack)
+      run.diverge(this.#retried.later.errorFor(run, `step "${given}"`, "name"));
+    return !kept.checkStep(name);
+  }
+
+  onResult(step: NamedStep, value: string | undefined, retriedId: string | undefined): void {
+    const [{ run, kept }, { section, isParallel }] = [this.#parts, this.#names.branches];
+    this.#retried.onResult(step.name, retriedId, isParallel ? section : undefined);
+    if (!run.log.isRollingBack) kept.onResult(step.numbered, step.undone, value);
+  }
+
+  onError(error: Received): void {
+    this.#retried.onError();
+    this.#parts.blame.onError(error, this.#names.branches);
+  }
+
+  onFollowed(call: Call | undefined, errors: readonly Received[]): void {
+    this.#parts.blame.onCall(call, errors);
+  }
+
+  onStep(step: NamedStep): void {
+    this.#parts.blame.onStep(step);
+  }
+
+  onWait(): void {
+    this.#parts.blame.onWait();
+  }
+
+  onChildren(wait: number, completed: number): void {
+    this.#retried.later.onChildren(wait, completed);
+  }
+
+  onCombinator(result: Promise<unknown>, members: readonly unknown[] | undefined): void {
+    this.#names.branches.onCombinator(result, members);
+  }
+
+  onPatched(): void {
+    this.#names.onPatched();
+  }
+
+  onSettled(hasReturned: boolean): void {
+    if (!this.#sequence.scope) this.#parts.blame.isDeliberate = this.#parts.run.turns.isInTurn;
+    if (hasReturned) this.#names.branches.joinIfAlone();
+  }
+
+  blame(thrown: unknown): readonly Received[] {
+    return this.#parts.blame.find(thrown);
+  }
+
+  explainUnmatched(type: string, position: number | undefined): Error | undefined {
+    const [{ run, kept }, { later }] = [this.#parts, this.#retried];
+    const stale = kept.unmatchedError(type, position);
+    if (stale !== undefined || !later.covers(position)) return stale;
+    return later.errorFor(run, `a child of type "${type}"`, "key");
+  }
+
+  onCall(call: Call): void {
+    this.#names.onCall(call);
+  }
+
+  onDelivered(call: Call): void {
+    this.#names.onDelivered(call);
+  }
+
+  advance(): boolean {
+    return this.#names.advance();
+  }
+
+  onSuspended(): void {
+    this.#unlock?.();
+  }
+
+  close(): void {
+    this.#unlock?.();
+    this.#names.order.close();
+  }
+
+  /** Replays the task strictly, or fails it if that has not helped. */
+  #stop(name: string): void {
+    const [{ run, snooze, isStrict }, { scope }] = [this.#parts, this.#sequence];
+    if (scope !== undefined) run.functions.interrupt(scope);
+    // A run that is ending no longer holds outcomes back, so its order proves nothing.
+    const isEnding = scope === undefined ? run.suspender.isEnding : run.isInterrupted;
+    if (!isEnding && isStrict) run.diverge(sharedNameError(name, run, this.#names.steps));
+    else if (!isEnding) {
+      run.isRestarting = true;
+      run.beforeNextEffect(run.log.appendMarker(STRICT_MARKER), "its order");
+      snooze();
+    }
+    this.#sequence.close();
+  }
+}
+
+function sharedNameError(name: string, run: RunState, steps: readonly string[]): Error {
+  const positionOf = (step: string): number =>
+    firstPositionOf(run.log, StepKind.RUN, step) ?? run.log.count;
+  const [first] = steps.toSorted((a, b) => positionOf(a) - positionOf(b));
+  return new ReplayDivergedError(
+    `parallel branches share ${name}, and this replay reached it in another order, so a branch could get another's result. ` +
+      `Put the item's ID in that name for new tasks. If a deploy has changed the branches, revert it and run "taskmesh retry ${run.options.task.id}"` +
+      repeatHint(run, "Otherwise, this repeats every branch", first),
+  );
+}

@@ -1,0 +1,69 @@
+// The step engine's only view of this folder.
+//
+// The engine alone is right for a workflow that has its I/O in steps and a distinct name for each item. Everything here
+// guesses at the intent of other programs, or at what an operator's retry should repeat. Add no more of it.
+// docs/internals/decisions/0043-checked-replay.md lists the purpose of each part.
+import type { StepKind } from "../../../gen/mesh/v1/steps.js";
+import type { Call } from "../replay/calls.js";
+import type { Sequencer } from "../replay/run-state.js";
+import type { StoredStep } from "../steps/step-log.js";
+import type { Submission } from "../workflow/child-record.js";
+import type { Received } from "../workflow/final-errors.js";
+import type { Sequence } from "../workflow/sequence.js";
+import type { NamedStep } from "../workflow/workflow.js";
+
+export interface CallHistory {
+  /** What earlier runs have stored under the call's name. */
+  readonly stored: Pick<StoredStep, "position"> | undefined;
+  /** The step runs again, although the handler has received its error. */
+  readonly isRerun?: boolean;
+  /** The step is unfinished, but has committed nested steps or announced an undo. */
+  readonly hasEffects?: boolean;
+}
+
+/** Follows one sequence of calls. A method that returns a promise delays its call. */
+export interface Inference extends Sequencer {
+  /** Whether the sequence has several branches at the moment. */
+  readonly isParallel: boolean;
+  /** Whether a result that a branch has received is not yet known to be its own. */
+  readonly isProvisional: boolean;
+  /** Whether the current branch continues from a step that an operator has retried. */
+  readonly isResuming: boolean;
+  /** The errors that no hand-written compensation can have followed. */
+  readonly uncompensated: readonly Received[];
+  /** For the calls inside a step. */
+  nested(sequence: Sequence): Inference;
+  /** Call it before the handler, and before the function of a step that has had nested steps. */
+  start(): Promise<void> | undefined;
+  /** The name under which the next call is stored. */
+  nameOf(kind: StepKind, name: string): string;
+  /** The same for `ctx.step`. Call it synchronously, and await a promise directly. */
+  nameOfStep(name: string): string | Promise<string>;
+  /** Identifies a request across runs. */
+  requestIdOf(subject: string): string;
+  /** Call it before the step's call begins. */
+  onStep(step: NamedStep): void;
+  admit(call: Call, history: CallHistory): Promise<void> | undefined;
+  admitRequest(
+    child: Submission | undefined,
+    position: number | undefined,
+    isNew: boolean,
+  ): Promise<void> | undefined;
+  /** Whether an admitted step may continue. Call it in a function that the step's branch is awaiting. */
+  confirm(call: Call, step: NamedStep): boolean;
+  /** @param retriedId that of the step's last final error which an operator has retried */
+  onResult(step: NamedStep, value: string | undefined, retriedId: string | undefined): void;
+  onError(error: Received): void;
+  /** Called for each call, with the errors that it is the first to follow. Undefined is a submission in a step. */
+  onFollowed(call: Call | undefined, errors: readonly Received[]): void;
+  onWait(): void;
+  /** Called for the outcome of a wait for children, with its number and the count of completed ones. */
+  onChildren(wait: number, completed: number): void;
+  onCombinator(result: Promise<unknown>, members: readonly unknown[] | undefined): void;
+  onPatched(): void;
+  onSettled(hasReturned: boolean): void;
+  /** The errors of steps that have led the handler to throw. */
+  blame(thrown: unknown): readonly Received[];
+  /** Why no call has claimed the child at this position, if a retry can explain it. */
+  explainUnmatched(type: string, position: number | undefined): Error | undefined;
+}
