@@ -194,7 +194,8 @@ export class HandlerCalls {
       case "memory":
         return sleep(MEMORY_RETRY_MS, { kind: "waited" }, { signal });
       case "record": {
-        const step = { ...meshRequest.step, taskId: task.taskId, fence: task.fence };
+        const { kind, name, value, durationMs } = meshRequest.step;
+        const step = { kind, name, value, durationMs, taskId: task.taskId, fence: task.fence };
         // Failing would repeat the step's work, so retry for as long as the attempt lasts.
         await withRetries(signal, NO_LIMIT, async () => {
           const [failure] = await this.#steps.add([step]);

@@ -321,7 +321,7 @@ export class MeshRequests implements StepStore {
     while (this.#inFlight.size < MAX_IN_FLIGHT && this.#inFlightLength < MAX_IN_FLIGHT_LENGTH) {
       const pending = this.#shift();
       if (pending === undefined) return;
-      void this.#send(pending);
+      this.#send(pending);
     }
   }
 
@@ -332,14 +332,16 @@ export class MeshRequests implements StepStore {
     return pending;
   }
 
-  async #send(pending: PendingRequest): Promise<void> {
+  #send(pending: PendingRequest): void {
     const length = lengthOf(pending.request);
     this.#inFlight.add(pending);
     this.#inFlightLength += length;
-    pending.resolve(await this.#sendRequest(pending.request));
-    this.#inFlight.delete(pending);
-    this.#inFlightLength -= length;
-    this.#sendWaiting();
+    void this.#sendRequest(pending.request).then((response) => {
+      pending.resolve(response);
+      this.#inFlight.delete(pending);
+      this.#inFlightLength -= length;
+      this.#sendWaiting();
+    });
   }
 
   #abandon(): void {

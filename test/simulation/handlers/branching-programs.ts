@@ -190,7 +190,12 @@ export async function checkBranchingProgram(seed: number) {
       await task.retry();
     }
     // The new code may have committed shared steps in its own order, which the old code cannot repeat.
-    const isMixed = program.limit !== "none" || change === "swap" || ending !== "return";
+    // The order of names with IDs is not recorded until a shared one follows.
+    const isMixed =
+      stages[0]?.hasId === true ||
+      program.limit !== "none" ||
+      change === "swap" ||
+      ending !== "return";
     const isNamed = { ReplayDivergedError: mayStop && isMixed, UndoFailedError: wasKilled }[
       endingOf(task)
     ];

@@ -50,6 +50,8 @@ export class CauseRecord {
   isActive: boolean;
   readonly #run: RunState;
   readonly #entries = new Map<string, CauseEntry>();
+  /** The earlier attempts that placed each outcome, or that started branches, by `fork`. */
+  readonly #fences = new Map<string, number>();
   readonly #successors = new Map<string, string>();
   readonly #effects = new Map<string, Set<string>>();
   readonly #names = new Set<string>();
@@ -59,8 +61,13 @@ export class CauseRecord {
 
   constructor(run: RunState) {
     this.#run = run;
-    for (const [, { value = "" }] of run.log.markers("causes:"))
-      for (const [id, entry] of JSON.parse(value) as [string, CauseEntry][]) this.#merge(id, entry);
+    for (const [, { value = "", fence }] of run.log.markers("causes:")) {
+      for (const [id, entry] of JSON.parse(value) as [string, CauseEntry][]) {
+        this.#merge(id, entry);
+        if (entry.fork !== undefined) this.#fences.set(entry.fork, fence);
+        if (entry.previous && !this.#fences.has(id)) this.#fences.set(id, fence);
+      }
+    }
     this.isActive = this.#entries.size > 0;
   }
 
@@ -70,6 +77,11 @@ export class CauseRecord {
 
   get(id: string): CauseEntry {
     return this.#entries.get(id) ?? {};
+  }
+
+  /** The earlier attempt that first continued from this outcome, or from this start of branches. */
+  fenceOf(id: string | undefined): number | undefined {
+    return this.#fences.get(id ?? "");
   }
 
   /** The outcome that arrived next. */
@@ -130,6 +142,7 @@ export class CauseRecord {
     this.#entries.set(id, { ...this.get(id), ...entry });
     if (name !== undefined && entry.added !== true) this.#names.add(name);
     if (shared !== undefined) this.#sharingSequences.add(shared);
+    if (previous === null) this.#fences.delete(id);
     if (typeof previous === "string") this.#successors.set(previous, id);
   }
 }

@@ -11,7 +11,7 @@ import type { NamedStep } from "../workflow/workflow.js";
 import { Blame } from "./blame.js";
 import { digestOf, type Origin } from "./call-origins.js";
 import { CauseRecord } from "./cause-record.js";
-import type { CallHistory, Inference } from "./inference.js";
+import type { CallHistory, Inference, PassedBy } from "./inference.js";
 import { KeptResults } from "./kept-results.js";
 import { RetriedIterations } from "./retried-iterations.js";
 import { SharedNames } from "./shared-names.js";
@@ -74,8 +74,8 @@ class Heuristics implements Inference {
     return this.#names.isProvisional;
   }
 
-  get isResuming(): boolean {
-    return this.#names.isResuming;
+  get readsStack(): boolean {
+    return this.#names.readsStack;
   }
 
   get uncompensated(): readonly Received[] {
@@ -178,8 +178,8 @@ class Heuristics implements Inference {
     this.#names.branches.onCombinator(result, members);
   }
 
-  onPatched(): void {
-    this.#names.onPatched();
+  onPatched(): PassedBy {
+    return this.#names.onPatched();
   }
 
   onSettled(hasReturned: boolean): void {

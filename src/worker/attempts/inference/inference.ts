@@ -21,14 +21,17 @@ export interface CallHistory {
   readonly hasEffects?: boolean;
 }
 
+/** The fence of the attempt that has continued from the latest outcome. Null for none; undefined if unknown. */
+export type PassedBy = number | null | undefined;
+
 /** Follows one sequence of calls. A method that returns a promise delays its call. */
 export interface Inference extends Sequencer {
   /** Whether the sequence has several branches at the moment. */
   readonly isParallel: boolean;
   /** Whether a result that a branch has received is not yet known to be its own. */
   readonly isProvisional: boolean;
-  /** Whether the current branch continues from a step that an operator has retried. */
-  readonly isResuming: boolean;
+  /** Whether `confirm` needs the latest step's branch to be awaiting it, which takes a few microtasks. */
+  readonly readsStack: boolean;
   /** The errors that no hand-written compensation can have followed. */
   readonly uncompensated: readonly Received[];
   /** For the calls inside a step. */
@@ -60,7 +63,7 @@ export interface Inference extends Sequencer {
   /** Called for the outcome of a wait for children, with its number and the count of completed ones. */
   onChildren(wait: number, completed: number): void;
   onCombinator(result: Promise<unknown>, members: readonly unknown[] | undefined): void;
-  onPatched(): void;
+  onPatched(): PassedBy;
   onSettled(hasReturned: boolean): void;
   /** The errors of steps that have led the handler to throw. */
   blame(thrown: unknown): readonly Received[];

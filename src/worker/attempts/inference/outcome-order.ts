@@ -9,6 +9,7 @@ import type { Call } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
 import type { Turns } from "../replay/turns.js";
 import type { CauseRecord } from "./cause-record.js";
+import type { PassedBy } from "./inference.js";
 
 /** Precedes the ID of the first call, to stand for the start of its branches. */
 const START = "^";
@@ -60,6 +61,16 @@ export class OutcomeOrder {
   /** The call with which earlier runs started these branches. */
   get firstCall(): string | undefined {
     return this.#record.get(this.#beforeStart).fork?.slice(START.length);
+  }
+
+  get passedBy(): PassedBy {
+    const [record, last = ""] = [this.#record, this.#last];
+    const startedBy = record.fenceOf(record.get(this.#beforeStart).fork);
+    if (this.#delivered.size === 0) return startedBy;
+    const isRecorded = startedBy !== undefined && this.isExact && !record.isFull;
+    return (
+      record.fenceOf(last) ?? (isRecorded && record.effectsOf(last).length === 0 ? null : undefined)
+    );
   }
 
   /** The outcomes of these branches. */

@@ -13,7 +13,7 @@ import { kindOf } from "./blame.js";
 import { type BranchCall, Branches, HAS_ID, idOf } from "./branches.js";
 import { CallOrigins, isSameKind, type Origin } from "./call-origins.js";
 import type { CauseRecord } from "./cause-record.js";
-import type { CallHistory } from "./inference.js";
+import type { CallHistory, PassedBy } from "./inference.js";
 import { isResponse, OutcomeOrder } from "./outcome-order.js";
 import { RetriedBranches } from "./retried-branches.js";
 
@@ -108,8 +108,8 @@ export class SharedNames implements ResponseOrder {
     return this.#trusted !== undefined;
   }
 
-  get isResuming(): boolean {
-    return this.#retried.isResuming;
+  get readsStack(): boolean {
+    return this.#deferred === undefined || this.branches.open.size === 1;
   }
 
   /** The steps that the branches have called. */
@@ -120,14 +120,16 @@ export class SharedNames implements ResponseOrder {
   }
 
   /** The calls of `ctx.patched` are numbered like those of a shared name, so a replay in another order restarts. */
-  onPatched(): void {
+  onPatched(): PassedBy {
     this.branches.joinIfAlone();
     if (this.branches.isParallel) this.#startRecording();
     if (this.#mayBeQueued) this.#stop("ctx.patched");
+    return this.#retried.isResuming ? null : this.order.passedBy;
   }
 
   /** Reading a stack is slow. Only the first call of the branches needs it before their names repeat. */
   originOf(name: string): Origin | Promise<Origin> {
+    if (HAS_ID.test(name)) return {};
     this.branches.joinIfAlone();
     if (this.branches.has(labelFor({ kind: StepKind.RUN, name }))) this.#startRecording();
     return this.#deferred && this.branches.has() ? {} : this.origins.read(name);
@@ -157,8 +159,12 @@ export class SharedNames implements ResponseOrder {
   /** Call it for an admitted step, in a function that its caller is awaiting. Returns whether it may continue. */
   confirm(step: Call): boolean {
     const call = this.branches.open.get(step);
-    if (call === undefined || !this.branches.isFanOut) return true;
-    if (this.#deferred && call !== this.branches.open.values().next().value) return true;
+    if (call === undefined || !this.branches.isFanOut || HAS_ID.test(call.name)) return true;
+    if (
+      this.#deferred &&
+      (call.reaction.cause || call !== this.branches.open.values().next().value)
+    )
+      return true;
     const { id, name, reaction } = call;
     const isOwn = this.origins.confirm(nameIn(name), id, reaction.cause === undefined);
     if (!this.#moved.has(name)) return true;

@@ -151,6 +151,7 @@ export class RunState implements ThreadRun {
   /** When the suspended run became active. */
   #wokenAtMs = Infinity;
   #isRead = false;
+  #readied: Promise<void> | undefined;
   #nestedCount = 0;
 
   constructor(options: RunOptions) {
@@ -346,8 +347,24 @@ export class RunState implements ThreadRun {
     return { value, durationMs };
   }
 
-  /** Resolves once the run has its task and its record. */
-  async ready(): Promise<void> {
+  /**
+   * Resolves once the run has its task and its record.
+   * @param isUrgent the caller continues right after the previous one, without microtasks of its own
+   */
+  ready(isUrgent = false): Promise<void> {
+    const { suspender, options } = this;
+    const isUnchanged = !(
+      suspender.isSuspended ||
+      this.#isAbandoned ||
+      options.store.signal.aborted
+    );
+    if (!isUrgent || !isUnchanged || this.#readied === undefined)
+      return (this.#readied = this.#ready());
+    void suspender.ensureResumed();
+    return this.#readied;
+  }
+
+  async #ready(): Promise<void> {
     await this.suspender.ensureResumed();
     try {
       await this.log.load();
@@ -380,11 +397,11 @@ export class RunState implements ThreadRun {
   }
 
   /** Resolves when the call's outcome may reach the handler. */
-  async deliver(call: Call, order: number): Promise<void> {
+  deliver(call: Call, order: number): Promise<void> {
     call.isSettling = true;
-    await this.turns.waitForTurn(call, order);
-    if (this.#isAbandoned) return never();
-    this.finish(call);
+    return this.turns
+      .waitForTurn(call, order)
+      .then(() => (this.#isAbandoned ? never() : this.finish(call)));
   }
 
   /** Records that the call's outcome reaches the handler now. */

@@ -49,15 +49,16 @@ export class Turns {
   isInTurn = false;
   responseOrder: ResponseOrder | undefined;
   readonly #betweenTurns: () => void;
-  readonly #thread: Pick<ThreadRuns, "onDelivery"> | undefined;
+  readonly #thread: Pick<ThreadRuns, "deliveries">;
   /** By their number. */
   readonly #requests = new Map<number, Request>();
   #requestsMade = 0;
   #firstRequest = 0;
   #isScheduled = false;
+  #isDelivering = false;
 
   /** @param betweenTurns is called when the next turn may start */
-  constructor(betweenTurns: () => void, thread?: Pick<ThreadRuns, "onDelivery">) {
+  constructor(betweenTurns: () => void, thread: Pick<ThreadRuns, "deliveries">) {
     this.#betweenTurns = betweenTurns;
     this.#thread = thread;
   }
@@ -103,7 +104,8 @@ export class Turns {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
     afterMicrotasks(() => {
-      this.#isScheduled = this.isInTurn = false;
+      if (this.#isDelivering) this.#thread.deliveries -= 1;
+      this.#isScheduled = this.isInTurn = this.#isDelivering = false;
       this.#betweenTurns();
     });
   }
@@ -121,7 +123,8 @@ export class Turns {
       this.waiting.splice(this.waiting.lastIndexOf(turn), 1);
       turn.deliver();
     }
-    this.#thread?.onDelivery();
+    this.#isDelivering = true;
+    this.#thread.deliveries += 1;
     this.enter(true);
   }
 

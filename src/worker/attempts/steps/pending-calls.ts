@@ -3,6 +3,7 @@
 import { STEP_LIMITS } from "../../../contract/input/request-limits.js";
 import { AttemptAborted } from "../handler.js";
 import { setImmediate } from "../real-time.js";
+import { afterSettling } from "./suspender.js";
 import { sourcesOf } from "./step-errors.js";
 
 let releaseErrors: WeakSet<object> | undefined;
@@ -34,7 +35,7 @@ export class PendingCalls {
         if (this.#rejecters.delete(reject)) this.#onChange();
       };
       // An async stack trace ends at a promise with two subscribers. See call-origins.ts.
-      call().finally(remove).then(resolve, reject);
+      afterSettling(call(), remove).then(resolve, reject);
       this.#rejecters.add(reject);
       this.#onChange();
     });

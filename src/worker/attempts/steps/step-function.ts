@@ -1,7 +1,6 @@
 // Runs the function of a step, under its timeout and with its idempotency key.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { createHash } from "node:crypto";
-import { setMaxListeners } from "node:events";
 import { markedName } from "../../../contract/marker-names.js";
 import { KEY_HOLD_MS } from "../../../contract/worker-protocol.js";
 import { AttemptAborted, type StepContext, StepTimeoutError } from "../handler.js";
@@ -36,6 +35,14 @@ export const UNDOABLE_GRACE_MS = 30_000;
 
 const MISSING_CONTEXT = /^Cannot .*'idempotencyKey'/;
 
+/** Most functions never read their key, so it is computed on demand, by an accessor that all contexts share. */
+const GET_KEY = Symbol("idempotencyKey");
+const KEY_DESCRIPTOR = {
+  get(this: { readonly [GET_KEY]: () => string }): string {
+    return this[GET_KEY]();
+  },
+};
+
 const scopes = new AsyncLocalStorage<StepScope>();
 
 export class StepFunctions {
@@ -46,6 +53,7 @@ export class StepFunctions {
   /** The calls that have not returned, by step name. Undefined unless the task has an ordered or debounce key. */
   readonly #unreturned: Map<string, Promise<unknown>> | undefined;
   readonly #onError: ((error: unknown) => Promise<unknown> | undefined) | undefined;
+  #forwardsAbort = false;
 
   /** @param signal returns the attempt's signal */
   constructor(
@@ -75,10 +83,10 @@ export class StepFunctions {
     const isTimed = policy?.timeoutMs !== undefined || parent?.isTimed === true;
     const scope: StepScope = { owner: this, name, parent, isTimed, isRunning: true };
     try {
-      const result = await scopes.run(scope, async () =>
+      const result = await scopes.run(scope, () =>
         policy === undefined
-          ? await this.#track(name, (run as () => unknown)())
-          : await this.#withSignal(scope, run, policy),
+          ? this.#track(name, (run as () => unknown)())
+          : this.#withSignal(scope, run, policy),
       );
       if (scope.interruption !== undefined) throw scope.interruption;
       return result;
@@ -103,8 +111,8 @@ export class StepFunctions {
   }
 
   /** Call it when the handler has finished. */
-  abortAll(): void {
-    for (const abort of this.#aborts) abort(new AttemptAborted("superseded"));
+  abortAll(reason?: unknown): void {
+    for (const abort of this.#aborts) abort(reason ?? new AttemptAborted("superseded"));
   }
 
   /**
@@ -138,21 +146,19 @@ export class StepFunctions {
   ): Promise<unknown> {
     const { name } = scope;
     const controller = new AbortController();
-    const context = Object.defineProperties(controller.signal, {
-      signal: { value: controller.signal },
-      idempotencyKey: { value: this.#keyOf(scope) },
-    }) as StepContext;
-    const attemptSignal = this.#signal();
+    const context = contextOf(controller.signal, () => this.#keyOf(scope));
     let stopGrace: (() => void) | undefined;
     const abort = (reason: unknown): void => {
       if (undo === undefined) controller.abort(reason);
       else stopGrace ??= startTimer(UNDOABLE_GRACE_MS, () => controller.abort(reason));
     };
-    const forwardAbort = (): void => abort(attemptSignal.reason);
     let stopTimer: (() => void) | undefined;
     this.#aborts.add(abort);
-    setMaxListeners(0, attemptSignal);
-    attemptSignal.addEventListener("abort", forwardAbort);
+    if (!this.#forwardsAbort) {
+      const attempt = this.#signal();
+      attempt.addEventListener("abort", () => this.abortAll(attempt.reason));
+      this.#forwardsAbort = true;
+    }
     try {
       return await new Promise((resolve, reject) => {
         if (timeoutMs !== undefined) {
@@ -169,15 +175,23 @@ export class StepFunctions {
       });
     } finally {
       stopTimer?.();
-      attemptSignal.removeEventListener("abort", forwardAbort);
       stopGrace?.();
       this.#aborts.delete(abort);
     }
   }
 }
 
+function contextOf(
+  signal: AbortSignal & { signal?: AbortSignal; [GET_KEY]?: () => string },
+  getKey: () => string,
+): StepContext {
+  signal.signal = signal;
+  signal[GET_KEY] = getKey;
+  return Object.defineProperty(signal, "idempotencyKey", KEY_DESCRIPTOR) as StepContext;
+}
+
 export function outermostOf(scope: StepScope): StepScope {
-  return scope.parent?.isRunning === true ? outermostOf(scope.parent) : scope;
+  return scope.parent === undefined ? scope : outermostOf(scope.parent);
 }
 
 /**

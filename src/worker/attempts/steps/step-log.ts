@@ -97,7 +97,7 @@ export class StepLog {
   }
 
   find(kind: StepKind, name: string): StoredStep | undefined {
-    return this.#byName.get(keyOf({ kind, name }));
+    return this.#byName.size === 0 ? undefined : this.#byName.get(keyOf({ kind, name }));
   }
 
   /** A marker is a step that the SDK records for itself. */
@@ -124,7 +124,7 @@ export class StepLog {
 
   /** The last of them, or -1. */
   lastPositionOf(prefix: string): number {
-    return this.positionsOf(prefix).at(-1) ?? -1;
+    return this.steps.length === 0 ? -1 : (this.positionsOf(prefix).at(-1) ?? -1);
   }
 
   get isRollingBack(): boolean {

@@ -105,15 +105,13 @@ export class Suspender {
   }
 
   /** Like `track`, but for a step function, which may hang. */
-  async run<Value>(step: () => Promise<Value>, hasTimeout: boolean): Promise<Value> {
+  run<Value>(step: () => Promise<Value>, hasTimeout: boolean): Promise<Value> {
     const token = { hasTimeout };
     this.#running.add(token);
-    try {
-      return await step();
-    } finally {
+    return afterSettling(step(), () => {
       this.#running.delete(token);
       this.check();
-    }
+    });
   }
 
   /**
@@ -201,4 +199,15 @@ export class Suspender {
       ...(snoozeWait && { snoozeMs: snoozeWait.snoozeMs }),
     };
   }
+}
+
+/** Like `finally`, which creates three promises. The async hooks of a run make each one expensive. */
+export function afterSettling<Value>(promise: Promise<Value>, cleanUp: () => void): Promise<Value> {
+  return promise.then(
+    (value) => (cleanUp(), value),
+    (error: unknown) => {
+      cleanUp();
+      throw error;
+    },
+  );
 }

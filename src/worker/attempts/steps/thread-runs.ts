@@ -52,6 +52,8 @@ interface LockWaiter {
 }
 
 export class ThreadRuns {
+  /** How many runs are receiving an outcome in the current microtasks. */
+  deliveries = 0;
   readonly #active = new Map<ThreadRun, Activity>();
   /** Oldest first, with their lengths. */
   readonly #parked = new Map<ThreadRun, { readonly length: number; readonly atMs: number }>();
@@ -65,13 +67,7 @@ export class ThreadRuns {
   /** These count all attempts, including those that have made no call. */
   #started = 0;
   #finished = 0;
-  #deliveries = 0;
   #isPolling = false;
-
-  /** How many runs are receiving an outcome in the current microtasks. */
-  get deliveries(): number {
-    return this.#deliveries;
-  }
 
   onAttemptStarted(): void {
     this.#started += 1;
@@ -82,19 +78,13 @@ export class ThreadRuns {
     this.#finished += 1;
   }
 
-  /** Called when a handler is about to receive an outcome. */
-  onDelivery(): void {
-    this.#deliveries += 1;
-    afterMicrotasks(() => (this.#deliveries -= 1));
-  }
-
   /**
    * What has caused a call that follows no outcome of its own run.
    * @param hasStarted false for the first calls of a run, which may coincide with the outcome of another
    */
   triggerOf(type: string, hasStarted: boolean): "task" | "io" {
-    if (this.#deliveries > 0 && hasStarted) this.#limitedTypes.add(type);
-    return this.#deliveries > 0 ? "task" : "io";
+    if (this.deliveries > 0 && hasStarted) this.#limitedTypes.add(type);
+    return this.deliveries > 0 ? "task" : "io";
   }
 
   /** Whether runs of this type have been seen to wait for other runs. */
@@ -189,7 +179,8 @@ export class ThreadRuns {
 
   #release(run: ThreadRun): void {
     this.#unpark(run);
-    this.onDelivery();
+    this.deliveries += 1;
+    afterMicrotasks(() => (this.deliveries -= 1));
     run.release();
   }
 

@@ -270,8 +270,7 @@ export class FinalErrors implements ErrorRules {
   }
 
   #has(marker: string, id: string): boolean {
-    const { log } = this.#run;
-    return log.lastPositionOf("failed:") >= 0 && log.findMarker(`${marker}:${id}`) !== undefined;
+    return this.#run.log.findMarker(`${marker}:${id}`) !== undefined;
   }
 }
 

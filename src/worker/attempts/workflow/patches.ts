@@ -3,7 +3,7 @@
 // The calls of a name are numbered, and `patched:` markers store their values. They share the commit of the next
 // write, and also show which runs knew the name.
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
-import type { Inference } from "../inference/inference.js";
+import type { Inference, PassedBy } from "../inference/inference.js";
 import { labelFor, type RecordedCall } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
 import type { StoredStep } from "../steps/step-log.js";
@@ -47,13 +47,12 @@ export class Patches {
   }
 
   decide(name: string, inference: Inference | undefined): boolean {
-    inference?.onPatched();
+    const passedBy = inference?.onPatched();
     const patch = this.#patchOf(name);
     const unwritten = this.#unwritten.get(name) ?? [];
     this.#unwritten.set(name, unwritten);
     const stored = patch.values.get((patch.count += 1));
-    const value =
-      stored ?? (inference?.isResuming === true || !this.#hasPassed(patch, inference?.isParallel));
+    const value = stored ?? !this.#hasPassed(patch, passedBy, inference?.isParallel);
     if (stored === undefined) unwritten.push([patch.count, value]);
     return value;
   }
@@ -70,7 +69,8 @@ export class Patches {
     this.#run.beforeNextEffect(this.#run.log.appendNumbered("patched:", value), "ctx.patched");
   }
 
-  #hasPassed({ knowingFences }: Patch, isParallel = false): boolean {
+  #hasPassed({ knowingFences }: Patch, passedBy: PassedBy, isParallel = false): boolean {
+    if (passedBy !== undefined) return passedBy !== null && !knowingFences.has(passedBy);
     const { calls, log, options } = this.#run;
     let { lastStoredPosition } = calls;
     if (isParallel && calls.lastDelivered !== undefined) {

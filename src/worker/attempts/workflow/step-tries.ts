@@ -58,10 +58,11 @@ export class StepTries {
   async run(step: Step, call: Pick<Call, "isSettling">): Promise<Outcome | undefined> {
     const [run, errors, { name, sequence }] = [this.#run, this.#errors, step];
     const { scope } = sequence;
-    const backoff = run.log.find(StepKind.SLEEP, this.#backoffName(name));
-    if (backoff?.status === StepStatus.WAITING && errors.usedAttempts(name) > 0)
+    const used = errors.usedAttempts(name);
+    const backoff = used > 0 ? run.log.find(StepKind.SLEEP, this.#backoffName(name)) : undefined;
+    if (backoff?.status === StepStatus.WAITING)
       await this.#awaitBackoff(name, (backoff.wakeAtMs ?? 0) - run.log.newestAtMs);
-    for (let attempt = errors.usedAttempts(name) + 1; ; attempt += 1) {
+    for (let attempt = used + 1; ; attempt += 1) {
       if (scope === undefined && run.options.isDraining()) this.#snooze();
       await run.recordRaces();
       // An enclosing step may finish while the run ends.
@@ -111,8 +112,9 @@ export class StepTries {
       if (this.#children.isAmbiguousIn(name)) return undefined;
       call.isSettling = true;
       try {
-        const position = await run.log.append({ kind: StepKind.RUN, name, ...tried });
-        const result = { value: tried.value, position };
+        const { value, durationMs } = tried;
+        const position = await run.log.append({ kind: StepKind.RUN, name, value, durationMs });
+        const result = { value, position };
         if (scope !== undefined) this.#nestedResults.set(name, result);
         return result;
       } catch (error) {

@@ -132,7 +132,7 @@ export class Workflow {
   }
 
   /** Returns the step's result as JSON text. */
-  async step(
+  step(
     given: string,
     fn: StepFunction,
     options: StepOptions | undefined,
@@ -145,14 +145,16 @@ export class Workflow {
         `ctx.step("${given}"): undo is not supported in a nested step; move it to step "${sequence.scope.name}"`,
       );
     const naming = sequence.inference?.nameOfStep(given) ?? sequence.nameOf(StepKind.RUN, given);
-    const numbered = typeof naming === "string" ? naming : await naming;
-    const { name, undone } = generationsOf(run.log, numbered);
-    const takesContext = (options ?? this.#defaults.timeoutMs) !== undefined;
-    const step = { name, policy, sequence, takesContext, run: this.#withSequence(name, fn) };
-    return await this.#call({ given, numbered, name, fn, policy, undone }, (call) => {
-      if (policy.undo !== undefined) this.invoked.onUndo();
-      return this.#tries.run(step, call);
-    });
+    const start = (numbered: string): Promise<string | undefined> => {
+      const { name, undone } = generationsOf(run.log, numbered);
+      const takesContext = (options ?? this.#defaults.timeoutMs) !== undefined;
+      const step = { name, policy, sequence, takesContext, run: this.#withSequence(name, fn) };
+      return this.#call({ given, numbered, name, fn, policy, undone }, (call) => {
+        if (policy.undo !== undefined) this.invoked.onUndo();
+        return this.#tries.run(step, call);
+      });
+    };
+    return typeof naming === "string" ? start(naming) : naming.then(start);
   }
 
   /** Stores a child's outcome as that of a step, so that a replay makes no request for it. */
@@ -261,13 +263,15 @@ export class Workflow {
     const isNested = sequence !== this.#top;
     if (!isNested && run.suspender.isEnding) return never();
     sequence.inference?.onStep(step);
-    const labelOf = (one: string): string => labelFor({ kind: StepKind.RUN, name: one });
-    const call = sequence.begin(labelOf(name), {
+    const label = labelFor({ kind: StepKind.RUN, name });
+    const labelOf = (one: string): string =>
+      one === name ? label : labelFor({ kind: StepKind.RUN, name: one });
+    const call = sequence.begin(label, {
       name: labelOf(given),
       identity: labelOf(numbered),
     });
     if (isNested) run.beginNested(name);
-    else await run.ready();
+    else await run.ready(this.inference?.readsStack !== true);
     const stored = this.#tries.find(name);
     call.stored = stored && run.log.steps[stored.position];
     const admitted = sequence.admit(call, {
@@ -286,7 +290,14 @@ export class Workflow {
       if (stopped !== undefined) return stopped;
     }
     if (!stored && run.isAbandoned) return sequence.halt();
-    const outcome = stored ?? (await produce(call).catch(this.#abandon));
+    let outcome = stored;
+    try {
+      outcome ??= await produce(call);
+    } catch (error) {
+      // A `catch` block must not act on an error that a replay would not get.
+      run.options.store.signal.throwIfAborted();
+      run.diverge(error as Error);
+    }
     if (outcome === undefined) return sequence.halt();
     call.hasFailed = "error" in outcome;
     await sequence.deliver(call, outcome.position);
@@ -342,10 +353,4 @@ export class Workflow {
     this.#isMarked = true;
     this.#run.beforeNextEffect(this.#run.log.appendMarker(WORKFLOW_MARKER), "its rules");
   }
-
-  /** A `catch` block must not act on an error that a replay would not get. */
-  readonly #abandon = (error: unknown): undefined => {
-    this.#run.options.store.signal.throwIfAborted();
-    this.#run.diverge(error as Error);
-  };
 }
