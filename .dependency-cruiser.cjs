@@ -75,6 +75,11 @@ module.exports = {
     ...layerRules,
     { name: "no-cycles", from: {}, to: { circular: true } },
     {
+      name: "inference-has-one-interface",
+      from: { path: "^src/", pathNot: "^src/worker/attempts/inference/" },
+      to: { path: "^src/worker/attempts/inference/(?!inference|heuristics)" },
+    },
+    {
       name: "gateway-only-translates",
       from: { path: "^src/gateway/" },
       to: { path: "^src/(queue|raft|worker|sdk)/" },

@@ -1,9 +1,10 @@
 // A worker for orders: reserve, charge, wait for approval, ship.
-import { createWorker, defineTasks, task, workflow } from "taskmesh/worker";
+import { createWorker, defineTasks, NonRetryableError, task, workflow } from "taskmesh/worker";
+import type { StepContext } from "taskmesh/worker";
 
 /** Replace this with calls to your services. The key lets them detect a repeated call. */
-function call(action: string, item: string, idempotencyKey: string): string {
-  console.log(action, item);
+function call(action: string, subject: string, { idempotencyKey }: StepContext): string {
+  console.log(action, subject);
   return `${action}-${idempotencyKey}`;
 }
 
@@ -11,14 +12,19 @@ await createWorker({
   nodes: process.env["TASKMESH_NODES"] ?? "localhost:50051",
   tasks: defineTasks({ order: task<{ item: string }>() }),
   handlers: {
-    order: workflow(async ({ id, data: { item } }, ctx) => {
-      await ctx.step("reserve", () => call("reserve", item, id));
-      const payment = await ctx.step("charge", () => call("charge", item, id));
+    order: workflow(async ({ data: { item } }, ctx) => {
+      await ctx.step("reserve", (step) => call("reserve", item, step), {
+        undo: (id, step) => call("release", id, step),
+      });
+      const payment = await ctx.step("charge", (step) => call("charge", item, step), {
+        undo: (id, step) => call("refund", id, step),
+      });
       const approved = await ctx.waitForEvent("approval", { timeoutMs: 86_400_000 });
-      if (approved !== true) {
-        return { payment, refund: await ctx.step("refund", () => call("refund", item, id)) };
-      }
-      return { payment, parcel: await ctx.step("ship", () => call("ship", item, id)) };
+      if (approved !== true) throw new NonRetryableError("the order was not approved");
+      const parcel = await ctx.step("ship", (step) => call("ship", item, step), {
+        undo: (id, step) => call("recall", id, step),
+      });
+      return { payment, parcel };
     }),
   },
 }).start();

@@ -1,15 +1,16 @@
 // Books a trip. If one action fails permanently, the saga undoes the others.
 import { connect, defineTasks, task } from "taskmesh/client";
-import { createWorker, NonRetryableError, workflow } from "taskmesh/worker";
+import { createWorker, NonRetryableError, type StepContext, workflow } from "taskmesh/worker";
 
 const nodes = process.env["TASKMESH_NODES"] ?? "localhost:50051";
 const tasks = defineTasks({ trip: task<{ card: string }, string>({ maxAttempts: 5 }) });
 
-// Stand-ins for your services. The first call to cancel a flight fails.
+// Stand-ins for your services, which should receive each step's idempotency key.
+// The first call to cancel a flight fails.
 const outages = new Set(["flight"]);
-function book(item: string): { item: string } {
+function book(item: string, step: StepContext): { item: string; id: string } {
   console.log("book", item);
-  return { item };
+  return { item, id: step.idempotencyKey };
 }
 function cancel(booking: { item: string }): void {
   console.log("cancel", booking.item);
@@ -25,8 +26,8 @@ const worker = createWorker({
   tasks,
   handlers: {
     trip: workflow(async ({ data: { card } }, ctx) => {
-      await ctx.step("flight", () => book("flight"), { undo: cancel });
-      await ctx.step("hotel", () => book("hotel"), { undo: cancel });
+      await ctx.step("flight", (step) => book("flight", step), { undo: cancel });
+      await ctx.step("hotel", (step) => book("hotel", step), { undo: cancel });
       await ctx.step("charge", () => charge(card), { undo: () => console.log("refund") });
       return "booked";
     }),

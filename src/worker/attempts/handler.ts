@@ -104,7 +104,8 @@ export interface HandlerContext {
    */
   readonly step: {
     <Result>(name: string, run: () => Result): Promise<AsJson<Awaited<Result>>>;
-    <Result>(
+    // Without the default, a named undo would be checked before `Result` has been inferred.
+    <Result = never>(
       name: string,
       run: (step: StepContext) => Result,
       options: StepOptions<AsJson<Awaited<NoInfer<Result>>>>,

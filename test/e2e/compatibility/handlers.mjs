@@ -36,6 +36,11 @@ const HANDLERS = {
         return ctx.step("draft", () => ctx.step("write", () => `${ms} ${build}`));
       }),
     ),
+  async open_invoke(ctx) {
+    const charged = await ctx.step("charge", work, { undo: work });
+    await ctx.invoke("process", "parcel", { queue: "paused" });
+    return [charged, await ctx.step("notify", work)];
+  },
   async fallback_step(ctx) {
     try {
       return await ctx.step("card", charge);

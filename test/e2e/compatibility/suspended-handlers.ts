@@ -32,9 +32,18 @@ const CASES: readonly Case[] = [
 ];
 /** Python's workflows are replayed from recorded tasks, in test_released_tasks.py. */
 const WORKFLOW_CASES: readonly Case[] = [
-  ...CASES.filter(({ name }) => ["fallback_step", "sleep_wins", "open_race"].includes(name)),
+  ...CASES.filter(({ name }) =>
+    ["fallback_step", "sleep_wins", "open_race", "pipelines"].includes(name),
+  ),
   { name: "shared_names", outcome: ["60 released", "0 released", "30 released"] },
-].map((one) => ({ ...one, sinceFormat: 6 }));
+  {
+    name: "open_invoke",
+    outcome: ["released", "current"],
+    children: 1,
+    isBlocked: true,
+    sinceFormat: 7,
+  },
+].map((one) => ({ sinceFormat: 6, ...one }));
 const TYPES = { typescript: CASES, python: CASES, declared: WORKFLOW_CASES };
 
 export interface SuspendedHandler extends Case {

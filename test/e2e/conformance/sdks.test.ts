@@ -138,17 +138,18 @@ test.for([
   );
   expect(await taskmesh("send-event", book, "approval", "true")).toContain("sent");
   expect((await mesh.http.waitUntilFinished(book)).result).toEqual({
-    payment: `charge-${book}`,
-    parcel: `ship-${book}`,
+    payment: expect.stringMatching(/^charge-[\da-f-]{36}$/) as string,
+    parcel: expect.stringMatching(/^ship-[\da-f-]{36}$/) as string,
   });
   const lamp = await submitOrder("lamp");
   await mesh.http.expectOk("POST", `/tasks/${lamp}/events/approval`, false);
-  expect((await mesh.http.waitUntilFinished(lamp)).result).toMatchObject({
-    refund: `refund-${lamp}`,
+  expect(await mesh.http.waitUntilFinished(lamp)).toMatchObject({
+    status: "dead",
+    rollback: { state: "finished" },
   });
 
   worker.kill("SIGTERM");
-  expect((await exit).stdout).toBe(
-    "reserve book\ncharge book\nship book\nreserve lamp\ncharge lamp\nrefund lamp\n",
+  expect((await exit).stdout.replaceAll(/-[\da-f-]{36}/g, "")).toBe(
+    "reserve book\ncharge book\nship book\nreserve lamp\ncharge lamp\nrefund charge\nrelease reserve\n",
   );
 });

@@ -68,6 +68,16 @@ describe("a name that branches share", () => {
     expect([task.calls, task.notices]).toEqual([2, []]);
   });
 
+  test.for(["-", ":"])(
+    "is not recorded while all names differ, as with load%sa",
+    async (separator) => {
+      const task = workflowTask(letters(LONG, (id) => separator + "abc".charAt(id)));
+
+      expect(await task.finish()).toMatchObject(OWN);
+      expect(task.records.filter(({ name }) => name.includes(":causes:"))).toEqual([]);
+    },
+  );
+
   test("is not one that a loop repeats, alongside other work", async () => {
     const loops =
       (isNew: boolean) =>

@@ -53,7 +53,7 @@ export async function checkItemProgram(seed: number): Promise<unknown[]> {
         if (broken.includes(`${stage} ${id}`)) throw new NonRetryableError("unavailable");
         return id;
       };
-      const result = await within("step")(() => ctx.step(stage + separator + id, act));
+      const result = await within("step")(() => ctx.step(`${stage}${separator}${id}`, act));
       if (result !== id) violations.push(`${stage} ${id} received ${result}`);
     };
     const [drafted, errors] = [[] as string[], [] as unknown[]];

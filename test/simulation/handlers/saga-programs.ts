@@ -14,10 +14,15 @@ const FORMS = ["step", "step", "nested step", "child", "child saga", "plain chil
 const MAX_RETRIES = 8;
 let orderCount = 0;
 
-function generate(random: Prng) {
+/** Creates a given handler in place of a generated one. `call` performs an action, or reverses the one of that ID. */
+export type Example = (
+  call: (action: string, subject: string, step: StepContext) => Promise<string>,
+) => (ctx: HandlerContext) => unknown;
+
+function generate(random: Prng, isExample: boolean) {
   const actions = ["reserve", "charge", "ship"].map((name) => ({
     name,
-    form: random.pick(FORMS),
+    form: isExample ? "step" : random.pick(FORMS),
     hasKey: random.chance(0.5),
     takesInput: random.chance(0.5),
     sleeps: random.chance(0.2),
@@ -26,7 +31,7 @@ function generate(random: Prng) {
   return {
     actions,
     startsInParallel: random.chance(0.4),
-    months: random.pick([1, 1, 2]),
+    months: isExample ? 1 : random.pick([1, 1, 2]),
     slots: random.pick([1, Infinity]),
   };
 }
@@ -43,8 +48,12 @@ class Order {
   constructor(
     readonly program: Program,
     readonly random: Prng,
+    example: Example | undefined,
   ) {
-    this.task = workflowTask((ctx, process) => this.#handle(ctx, process));
+    this.task = workflowTask((ctx, process) =>
+      example ? example(this.#callOfExample(process))(ctx) : this.#handle(ctx, process),
+    );
+    this.task.sendEventAt(1_500, "approval");
     Object.assign(this.task, { id: `order-${(orderCount += 1)}`, maxMs: 3_600_000 });
     this.task.worker.slots = program.slots;
     this.task.hasBusyWorkers = program.slots === 1 && random.chance(0.3);
@@ -74,6 +83,15 @@ class Order {
       await act(ship, payment);
       await ctx.sleep("month", 1_000);
     }
+  }
+
+  #callOfExample(process: Process): Parameters<Example>[0] {
+    return async (name, id, step) => {
+      const action = this.program.actions.find((one) => one.name === name);
+      return (
+        await (action ? this.#call(process, action, 1)(step) : this.#undo(process)({ id }, step))
+      ).id;
+    };
   }
 
   #createChild(action: Action, month: number): SimulatedTask {
@@ -125,10 +143,10 @@ function errorOf({ outcome }: SimulatedTask): string | undefined {
 }
 
 /** Returns the violations, and how each of the order's runs has ended. */
-export async function checkSaga(seed: number) {
+export async function checkSaga(seed: number, example?: Example) {
   const random = new Prng(seed);
-  const program = generate(random);
-  const order = new Order(program, random);
+  const program = generate(random, example !== undefined);
+  const order = new Order(program, random, example);
   const { task, provider } = order;
   const [violations, endings] = [provider.misuses, [] as string[]];
   const wanted = program.actions.flatMap(({ name }) =>

@@ -106,7 +106,6 @@ export class SimulatedTask {
   /** Creates a child that runs on the same worker. Default: a child returns its data after a fixed time. */
   createChild: ((type: string, data: unknown) => SimulatedTask) | undefined;
   readonly childTasks = new Map<string, SimulatedTask>();
-  readonly progress: (number | undefined)[] = [];
   isChildDead = (_id: string) => false;
   readonly worker: Worker;
   eventValue = (_name: string) => "true";
@@ -325,7 +324,7 @@ export class SimulatedTask {
         resumed: fence > 1,
       }),
       listener: {
-        progress: (percent) => this.progress.push(percent),
+        progress: () => undefined,
         line: () => undefined,
         sendRequest,
       },

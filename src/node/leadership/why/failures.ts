@@ -22,7 +22,7 @@ const ROLLED_BACK_MESSAGE =
   "its undos have run, and a retry runs the undone steps again: if other steps or children used their results, add --from-step and the first undone step";
 
 /** The SDKs raise these between steps, with the remedy in the message. */
-const REPLAY_ERRORS = new Set([DIVERGED_ERROR, "StaleResultError"]);
+const REPLAY_ERRORS = new Set([DIVERGED_ERROR, "StaleResultError", "UnstorableResultError"]);
 
 export interface FailureContext {
   /** By step. */

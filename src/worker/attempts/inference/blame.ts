@@ -3,8 +3,8 @@
 import { failureOf } from "../outcome.js";
 import { type Call, nameIn } from "../replay/calls.js";
 import { sourcesOf } from "../steps/step-errors.js";
-import { isNextOnBranch, type Received } from "../workflow/final-errors.js";
-import type { NamedStep } from "../workflow/workflow.js";
+import { isNextOnBranch } from "../workflow/final-errors.js";
+import type { NamedStep, Received } from "./inference.js";
 
 /** Two such steps may be an attempt and its fallback, called through one helper. */
 const MIN_LOOP_STEPS = 3;
@@ -108,7 +108,7 @@ export class Blame {
 
   /** The errors that have led the handler, or the function of that step, to throw. */
   find(thrown: unknown, step?: string): Suspect[] {
-    const own = this.received.filter(({ outerStep }) => outerStep === step);
+    const own = this.received.filter(({ sequence }) => sequence.scope?.name === step);
     if (own.length === 0) return [];
     const sources = sourcesOf(thrown);
     const causes = new Set(own.filter(({ error }) => sources.has(error)));

@@ -2,16 +2,19 @@
 import { StepKind, type Suspension } from "../../../gen/mesh/v1/steps.js";
 import { shortDigest } from "../mesh-requests.js";
 import { type Call, labelFor, ReplayDivergedError } from "../replay/calls.js";
-import { never, type RunState } from "../replay/run-state.js";
-import type { Submission } from "../workflow/child-record.js";
-import type { Received } from "../workflow/final-errors.js";
+import type { RunState } from "../replay/run-state.js";
 import { firstPositionOf, repeatHint } from "../workflow/retry-gaps.js";
-import type { Sequence } from "../workflow/sequence.js";
-import type { NamedStep } from "../workflow/workflow.js";
 import { Blame } from "./blame.js";
 import { digestOf, type Origin } from "./call-origins.js";
 import { CauseRecord } from "./cause-record.js";
-import type { CallHistory, Inference, PassedBy } from "./inference.js";
+import type {
+  CallHistory,
+  Inference,
+  NamedStep,
+  ObservedSequence,
+  PassedBy,
+  Received,
+} from "./inference.js";
 import { KeptResults } from "./kept-results.js";
 import { RetriedIterations } from "./retried-iterations.js";
 import { SharedNames } from "./shared-names.js";
@@ -33,7 +36,7 @@ interface RunParts {
 
 export function createInference(
   run: RunState,
-  top: Sequence,
+  top: ObservedSequence,
   snooze: RunParts["snooze"],
 ): Inference {
   const [{ log }, record] = [run, new CauseRecord(run)];
@@ -49,13 +52,13 @@ export function createInference(
 
 class Heuristics implements Inference {
   readonly #parts: RunParts;
-  readonly #sequence: Sequence;
+  readonly #sequence: ObservedSequence;
   readonly #id: string;
   readonly #names: SharedNames;
   readonly #retried: RetriedIterations;
   #unlock: (() => void) | undefined;
 
-  constructor(parts: RunParts, sequence: Sequence) {
+  constructor(parts: RunParts, sequence: ObservedSequence) {
     const [{ run, record, isStrict }, { scope, turns, numbering }] = [parts, sequence];
     this.#parts = parts;
     this.#sequence = sequence;
@@ -82,7 +85,7 @@ class Heuristics implements Inference {
     return this.#parts.blame.uncompensated;
   }
 
-  nested(sequence: Sequence): Inference {
+  nested(sequence: ObservedSequence): Inference {
     return new Heuristics(this.#parts, sequence);
   }
 
@@ -129,14 +132,13 @@ class Heuristics implements Inference {
     });
   }
 
-  admitRequest(
-    child: Submission | undefined,
-    position: number | undefined,
-    isNew: boolean,
-  ): Promise<void> | undefined {
+  admitRequest(isNew: boolean): Promise<void> | undefined {
     this.#names.branches.joinIfAlone();
-    if (child && this.#parts.kept.checkChild(child, position)) return never();
     return isNew ? this.#names.admitEffect() : undefined;
+  }
+
+  confirmChild(type: string, dataJson: string, position: number | undefined): boolean {
+    return !this.#parts.kept.checkChild(type, dataJson, position);
   }
 
   confirm(call: Call, { given, name }: NamedStep): boolean {

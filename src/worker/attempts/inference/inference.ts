@@ -5,12 +5,39 @@
 // docs/internals/decisions/0043-checked-replay.md lists the purpose of each part.
 import type { StepKind } from "../../../gen/mesh/v1/steps.js";
 import type { Call } from "../replay/calls.js";
-import type { Sequencer } from "../replay/run-state.js";
+import type { Caller, Sequencer } from "../replay/run-state.js";
+import type { StepPolicy } from "../steps/step-arguments.js";
+import type { StepFunction, StepScope } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
-import type { Submission } from "../workflow/child-record.js";
-import type { Received } from "../workflow/final-errors.js";
-import type { Sequence } from "../workflow/sequence.js";
-import type { NamedStep } from "../workflow/workflow.js";
+import type { StepNames } from "../workflow/step-names.js";
+import type { UndoneResult } from "../workflow/undo-record.js";
+
+/** See workflow/sequence.ts. */
+export interface ObservedSequence extends Caller {
+  readonly scope: StepScope | undefined;
+  readonly numbering: StepNames;
+  close(): void;
+}
+
+/** A step and its names: as the handler gave it, with its number, and as it is stored. */
+export interface NamedStep {
+  readonly given: string;
+  readonly numbered: string;
+  readonly name: string;
+  readonly fn?: StepFunction;
+  readonly policy: StepPolicy;
+  /** Its earlier results. */
+  readonly undone: readonly UndoneResult[];
+}
+
+/** A final error that the handler or a step's function has received. */
+export interface Received {
+  readonly step: string;
+  readonly id: string;
+  readonly error: unknown;
+  readonly sequence: ObservedSequence;
+  readonly turn: number;
+}
 
 export interface CallHistory {
   /** What earlier runs have stored under the call's name. */
@@ -35,7 +62,7 @@ export interface Inference extends Sequencer {
   /** The errors that no hand-written compensation can have followed. */
   readonly uncompensated: readonly Received[];
   /** For the calls inside a step. */
-  nested(sequence: Sequence): Inference;
+  nested(sequence: ObservedSequence): Inference;
   /** Call it before the handler, and before the function of a step that has had nested steps. */
   start(): Promise<void> | undefined;
   /** The name under which the next call is stored. */
@@ -47,11 +74,9 @@ export interface Inference extends Sequencer {
   /** Call it before the step's call begins. */
   onStep(step: NamedStep): void;
   admit(call: Call, history: CallHistory): Promise<void> | undefined;
-  admitRequest(
-    child: Submission | undefined,
-    position: number | undefined,
-    isNew: boolean,
-  ): Promise<void> | undefined;
+  admitRequest(isNew: boolean): Promise<void> | undefined;
+  /** Whether a call with this data may receive the child that is recorded at this position. */
+  confirmChild(type: string, dataJson: string, position: number | undefined): boolean;
   /** Whether an admitted step may continue. Call it in a function that the step's branch is awaiting. */
   confirm(call: Call, step: NamedStep): boolean;
   /** @param retriedId that of the step's last final error which an operator has retried */

@@ -85,10 +85,7 @@ export class KeptResults {
   }
 
   /** The same for a submission. If its data has a new ID, the existing child has received the old one. */
-  checkChild(
-    { name, dataJson }: { name: string; dataJson: string },
-    position: number | undefined,
-  ): boolean {
+  checkChild(name: string, dataJson: string, position: number | undefined): boolean {
     if (this.#changes.length === 0 || position === undefined) return false;
     const source = this.#newIds.sourceOf(dataJson, position);
     return this.#keep(name, position, source && this.#problem(`a child of type "${name}"`, source));

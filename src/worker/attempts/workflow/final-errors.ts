@@ -6,7 +6,7 @@
 //   Otherwise that takes a later `rerun:` marker, which the mesh adds for `retry --failed`. A rollback suffices if
 //   the marker's value is true, which means that no later call can have been a hand-written compensation.
 import { NonRetryableError } from "../handler.js";
-import type { Inference } from "../inference/inference.js";
+import type { Inference, Received } from "../inference/inference.js";
 import { failureOf } from "../outcome.js";
 import { type Call, labelOf, ReplayDivergedError } from "../replay/calls.js";
 import type { Caller, ErrorRules, RunState } from "../replay/run-state.js";
@@ -17,9 +17,8 @@ import {
   sourcesOf,
   tryIdOf,
 } from "../steps/step-errors.js";
-import type { StepLog } from "../steps/step-log.js";
 import { unobserved } from "../steps/timer-hook.js";
-import { childrenHint } from "./retry-gaps.js";
+import { childrenHint, isRetried } from "./retry-gaps.js";
 import type { Sequence } from "./sequence.js";
 
 export interface FinalError extends Partial<RestoredError> {
@@ -27,14 +26,6 @@ export interface FinalError extends Partial<RestoredError> {
   readonly id: string;
   readonly error: unknown;
   readonly position: number;
-}
-
-/** An error that the handler or a step's function has received. */
-export interface Received extends FinalError {
-  readonly sequence: Sequence;
-  readonly turn: number;
-  /** The step whose function received it. Undefined for the handler. */
-  readonly outerStep: string | undefined;
 }
 
 /** A rollback has not undone every step. */
@@ -63,7 +54,7 @@ export class FinalErrors implements ErrorRules {
   /** The steps that had no stored outcome. */
   readonly #started = new Map<Call, string>();
   /** The received errors that no call of their sequence has followed. */
-  readonly #unhandled = new Set<Received>();
+  readonly #unhandled = new Set<FinalError & Received>();
   /** The final errors of this run, by step. The next try of an outer step receives them again. */
   readonly #finals = new Map<string, FinalError>();
   /** The IDs that this run has marked as handled. */
@@ -141,12 +132,7 @@ export class FinalErrors implements ErrorRules {
   }
 
   onReceived(error: FinalError, sequence: Sequence): void {
-    const received = {
-      ...error,
-      sequence,
-      turn: sequence.turns.number,
-      outerStep: sequence.scope?.name,
-    };
+    const received = { ...error, sequence, turn: sequence.turns.number };
     sequence.inference?.onError(received);
     this.#received.push(received);
     this.#unhandled.add(received);
@@ -188,7 +174,7 @@ export class FinalErrors implements ErrorRules {
   }
 
   isFromNested(step: string, error: unknown): boolean {
-    return this.#received.some((one) => one.error === error && one.outerStep === step);
+    return this.#received.some((one) => one.error === error && one.sequence.scope?.name === step);
   }
 
   async onThrown(thrown: unknown, isOutermost: boolean): Promise<unknown> {
@@ -240,7 +226,7 @@ export class FinalErrors implements ErrorRules {
     return this.#received.filter(({ error }) => sources.has(error));
   }
 
-  #unhandledBy({ turns }: Caller): Received[] {
+  #unhandledBy({ turns }: Caller): (FinalError & Received)[] {
     return [...this.#unhandled].filter(({ sequence }) => sequence.turns === turns);
   }
 
@@ -272,14 +258,6 @@ export class FinalErrors implements ErrorRules {
   #has(marker: string, id: string): boolean {
     return this.#run.log.findMarker(`${marker}:${id}`) !== undefined;
   }
-}
-
-/** Whether an operator's retry has discarded the error of this try. */
-export function isRetried(log: StepLog, id: string): boolean {
-  const ended = log.findMarker(`ended:${id}`);
-  if (ended === undefined) return false;
-  if (ended.value && log.precedes(`ended:${id}`, "rolled-back:")) return true;
-  return !log.findMarker(`handled:${id}`) || log.precedes(`ended:${id}`, "rerun:");
 }
 
 /** Whether the current action is certain to be on the branch that received the error. */

@@ -19,6 +19,14 @@ export function contains({ from, to }: Omit<Gap, "step">, position = -1): boolea
   return from < position && position < to;
 }
 
+/** Whether an operator's retry has discarded the error of this try. */
+export function isRetried(log: StepLog, id: string): boolean {
+  const ended = log.findMarker(`ended:${id}`);
+  if (ended === undefined) return false;
+  if (ended.value && log.precedes(`ended:${id}`, "rolled-back:")) return true;
+  return !log.findMarker(`handled:${id}`) || log.precedes(`ended:${id}`, "rerun:");
+}
+
 /** The position of the next retry, or 0. */
 export function retryAfter(log: StepLog, position: number): number {
   const retries = [...log.positionsOf("rerun:"), ...log.positionsOf("rolled-back:")];

@@ -5,7 +5,7 @@ import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import type { RunState } from "../replay/run-state.js";
 import { tryIdOf } from "../steps/step-errors.js";
 import type { StepLog, StoredStep } from "../steps/step-log.js";
-import { isRetried } from "./final-errors.js";
+import { isRetried } from "./retry-gaps.js";
 import { shorten } from "./step-names.js";
 
 /** The latest try of a step. */

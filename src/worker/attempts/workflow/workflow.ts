@@ -3,15 +3,10 @@ import { childStepOf } from "../../../contract/marker-names.js";
 import { StepKind, StepStatus, type Suspension } from "../../../gen/mesh/v1/steps.js";
 import { AttemptAborted, NonRetryableError, type StepOptions } from "../handler.js";
 import { createInference } from "../inference/heuristics.js";
-import type { Inference } from "../inference/inference.js";
+import type { Inference, NamedStep } from "../inference/inference.js";
 import { type Call, labelFor, nameIn } from "../replay/calls.js";
 import { never, type RunState, WORKFLOW_MARKER } from "../replay/run-state.js";
-import {
-  parseResult,
-  serializeResult,
-  type StepPolicy,
-  validatePolicy,
-} from "../steps/step-arguments.js";
+import { parseResult, serializeResult, validatePolicy } from "../steps/step-arguments.js";
 import { outermostOf, type StepFunction, type StepScope } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
 import { ChildRecord, type Submission } from "./child-record.js";
@@ -30,24 +25,8 @@ import { firstPositionOf } from "./retry-gaps.js";
 import { Rollback, type UnfinishedCall } from "./rollback.js";
 import { Sequence } from "./sequence.js";
 import { type Outcome, StepTries } from "./step-tries.js";
-import {
-  type Announcement,
-  announcementsIn,
-  generationsOf,
-  type UndoneResult,
-} from "./undo-record.js";
+import { type Announcement, announcementsIn, generationsOf } from "./undo-record.js";
 import { unstorableError, unstoredIn } from "./unstored-results.js";
-
-/** A step and its names: as the handler gave it, with its number, and as it is stored. */
-export interface NamedStep {
-  readonly given: string;
-  readonly numbered: string;
-  readonly name: string;
-  readonly fn?: StepFunction;
-  readonly policy: StepPolicy;
-  /** Its earlier results. */
-  readonly undone: readonly UndoneResult[];
-}
 
 export class Workflow {
   readonly children: ChildRecord;
@@ -204,7 +183,9 @@ export class Workflow {
       return undefined;
     }
     const position = effect && this.children.positionOf(effect.slot);
-    const settled = this.inference?.admitRequest(effect, position, isNew);
+    if (effect && this.inference?.confirmChild(effect.name, effect.dataJson, position) === false)
+      return never();
+    const settled = this.inference?.admitRequest(isNew);
     const admit = (): Promise<never> | undefined =>
       this.#admit(effect, isNew, { name: effect?.name ?? "waitForChildren", call });
     return settled?.then(admit) ?? admit();
@@ -245,7 +226,10 @@ export class Workflow {
 
   async #startRollback(rollback: Rollback): Promise<void> {
     const stopped = await this.invoked.stop();
-    if (!Array.isArray(stopped)) return this.#snooze(stopped);
+    if (!Array.isArray(stopped)) {
+      this.#snooze(stopped);
+      return;
+    }
     rollback.run(stopped).then(
       () => this.#snooze({ rolledBack: true }),
       (error: unknown) => this.#run.diverge(error as Error),
