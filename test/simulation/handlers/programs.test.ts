@@ -71,7 +71,8 @@ test("a handler that finishes after an abort has no effect", { timeout: 600_000 
 test("a workflow with a name for each item is never stopped", { timeout: 600_000 }, async () => {
   const failed: string[] = [];
 
-  for (let seed = FIRST_SEED; seed < FIRST_SEED + RUNS / 3; seed += 1) {
+  const seeds = Array.from({ length: Math.ceil(RUNS / 3) }, (_, index) => FIRST_SEED + index);
+  for (const seed of [...seeds, 137, 382, 1299, 2747]) {
     const violations = await checkItemProgram(seed);
     if (violations.length > 0) failed.push(violations.join("; "));
   }
@@ -96,7 +97,7 @@ test.for([
   ["delays branches with a deploy marker", [11342, 104412, 110067, 112665]],
   ["is held by a run that has no slot", [203276]],
   ["delays a step whose predecessor a deploy has removed", [305722]],
-  ["meets a deploy or a rollback", [400031, 401237, 404103, 406969, 500633, 602437, 606673]],
+  ["meets a deploy or a rollback", [2100, 400031, 401237, 404103, 406969, 500633, 602437, 606673]],
 ] as const)(
   "no result is wrong and no task stops needlessly if a limiter %s",
   { timeout: 600_000 },

@@ -61,18 +61,14 @@ export class CallOrigins {
       : { origin };
   }
 
-  /**
-   * Call it for a step of parallel branches, in a function that its branch is awaiting.
-   * @returns false if its number was recorded for the other kind
-   */
-  confirm(name: string, id: string, isAtStart: boolean): boolean {
+  /** Call it for a step of parallel branches, in a function that its branch is awaiting. */
+  record(name: string, id: string, isAtStart: boolean): void {
     const record = this.#record;
-    if (HAS_ID.test(name) || !(isAtStart || this.#members.has(name))) return true;
+    if (!isAtStart && !this.#members.has(name)) return;
     const repeats = this.of(id).repeats ?? this.#repeats(name);
-    if (repeats === undefined) return true;
+    if (repeats === undefined) return;
     if (!this.#hasMembers(name)) record.update(digestOf(name), { members: true });
     if (record.get(id).repeats === undefined) record.update(id, { repeats });
-    return isSameKind(record.get(id), { repeats });
   }
 
   take(name: string, origin: Origin, next: () => string): string {

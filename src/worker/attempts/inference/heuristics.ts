@@ -7,14 +7,7 @@ import { firstPositionOf, repeatHint } from "../workflow/retry-gaps.js";
 import { Blame } from "./blame.js";
 import { digestOf, type Origin } from "./call-origins.js";
 import { CauseRecord } from "./cause-record.js";
-import type {
-  CallHistory,
-  Inference,
-  NamedStep,
-  ObservedSequence,
-  PassedBy,
-  Received,
-} from "./inference.js";
+import type { CallHistory, Inference, NamedStep, ObservedSequence, Received } from "./inference.js";
 import { KeptResults } from "./kept-results.js";
 import { RetriedIterations } from "./retried-iterations.js";
 import { SharedNames } from "./shared-names.js";
@@ -50,39 +43,20 @@ export function createInference(
   return new Heuristics({ run, snooze, record, blame, kept, isStrict }, top);
 }
 
-class Heuristics implements Inference {
+class Heuristics extends SharedNames implements Inference {
+  readonly blame: Blame;
   readonly #parts: RunParts;
   readonly #sequence: ObservedSequence;
-  readonly #id: string;
-  readonly #names: SharedNames;
   readonly #retried: RetriedIterations;
   #unlock: (() => void) | undefined;
 
   constructor(parts: RunParts, sequence: ObservedSequence) {
     const [{ run, record, isStrict }, { scope, turns, numbering }] = [parts, sequence];
+    super(run, turns, record, scope === undefined ? "" : shortDigest(scope.name), !isStrict);
+    this.blame = parts.blame;
     this.#parts = parts;
     this.#sequence = sequence;
-    this.#id = scope === undefined ? "" : shortDigest(scope.name);
     this.#retried = new RetriedIterations(run.log, numbering);
-    this.#names = new SharedNames(run, turns, record, this.#id, !isStrict, (name) =>
-      this.#stop(name),
-    );
-  }
-
-  get isParallel(): boolean {
-    return this.#names.branches.isParallel;
-  }
-
-  get isProvisional(): boolean {
-    return this.#names.isProvisional;
-  }
-
-  get readsStack(): boolean {
-    return this.#names.readsStack;
-  }
-
-  get uncompensated(): readonly Received[] {
-    return this.#parts.blame.uncompensated;
   }
 
   nested(sequence: ObservedSequence): Inference {
@@ -91,10 +65,11 @@ class Heuristics implements Inference {
 
   start(): Promise<void> | undefined {
     const { run, record, snooze, isStrict } = this.#parts;
-    const isLimited = record.hasSharedNames(this.#id) && run.thread.isLimited(run.type);
-    const isInner = this.#sequence.scope?.parent !== undefined && !record.hasSharedNames(this.#id);
+    const isLimited = record.hasSharedNames(this.sequenceId) && run.thread.isLimited(run.type);
+    const isInner =
+      this.#sequence.scope?.parent !== undefined && !record.hasSharedNames(this.sequenceId);
     if (!(isStrict || isLimited) || isInner) return undefined;
-    this.#names.order.isStrict = true;
+    this.order.isStrict = true;
     const leave = this.#sequence.scope ? undefined : () => snooze({ snoozeMs: LOCK_SNOOZE_MS });
     const { granted, unlock } = run.thread.lock(run, leave);
     this.#unlock = unlock;
@@ -103,38 +78,34 @@ class Heuristics implements Inference {
 
   /** An event keeps the name that its sender uses. */
   nameOf(kind: StepKind, name: string, origin: Origin = {}): string {
-    const [{ record }, names] = [this.#parts, this.#names];
-    const suffix = kind === StepKind.EVENT ? "" : names.suffixFor(labelFor({ kind, name }));
+    const { record } = this.#parts;
+    const suffix = kind === StepKind.EVENT ? "" : this.suffixFor(labelFor({ kind, name }));
     const next = (): string => {
       const numbered = this.#retried.next(kind, name + suffix);
       return record.isActive && record.get(digestOf(numbered, kind)).obsolete ? next() : numbered;
     };
-    return kind === StepKind.RUN ? names.origins.take(name + suffix, origin, next) : next();
+    return kind === StepKind.RUN ? this.origins.take(name + suffix, origin, next) : next();
   }
 
   nameOfStep(name: string): string | Promise<string> {
-    const origin = this.#names.originOf(name);
+    const origin = this.originOf(name);
     if (!(origin instanceof Promise)) return this.nameOf(StepKind.RUN, name, origin);
     return (async () => this.nameOf(StepKind.RUN, name, await origin))();
   }
 
-  requestIdOf(subject: string): string {
-    return this.#names.order.requestIdOf(subject);
-  }
-
-  admit(call: Call, history: CallHistory): Promise<void> | undefined {
-    const admitted = this.#names.admit(call, history);
+  override admit(call: Call, history: CallHistory): Promise<void> | undefined {
+    const admitted = super.admit(call, history);
     if (this.#unlock === undefined) return admitted;
     const isNew =
       !history.stored && !history.isRerun && call.label === (call.identity ?? call.label);
     return Promise.resolve(admitted).then(() => {
-      if (isNew && this.#names.order.expected === undefined) this.#unlock?.();
+      if (isNew && this.order.expected === undefined) this.#unlock?.();
     });
   }
 
   admitRequest(isNew: boolean): Promise<void> | undefined {
-    this.#names.branches.joinIfAlone();
-    return isNew ? this.#names.admitEffect() : undefined;
+    this.branches.joinIfAlone();
+    return isNew ? this.admitEffect() : undefined;
   }
 
   confirmChild(type: string, dataJson: string, position: number | undefined): boolean {
@@ -142,55 +113,31 @@ class Heuristics implements Inference {
   }
 
   confirm(call: Call, { given, name }: NamedStep): boolean {
-    const [{ run, kept }, { section, isParallel }] = [this.#parts, this.#names.branches];
-    if (!this.#names.confirm(call)) return false;
+    const [{ run, kept }, { section, isParallel }] = [this.#parts, this.branches];
+    this.readMember(call);
     if (this.#retried.hasShifted(name, section, isParallel) && !run.log.isRollingBack)
       run.diverge(this.#retried.later.errorFor(run, `step "${given}"`, "name"));
     return !kept.checkStep(name);
   }
 
   onResult(step: NamedStep, value: string | undefined, retriedId: string | undefined): void {
-    const [{ run, kept }, { section, isParallel }] = [this.#parts, this.#names.branches];
+    const [{ run, kept }, { section, isParallel }] = [this.#parts, this.branches];
     this.#retried.onResult(step.name, retriedId, isParallel ? section : undefined);
     if (!run.log.isRollingBack) kept.onResult(step.numbered, step.undone, value);
   }
 
   onError(error: Received): void {
     this.#retried.onError();
-    this.#parts.blame.onError(error, this.#names.branches);
-  }
-
-  onFollowed(call: Call | undefined, errors: readonly Received[]): void {
-    this.#parts.blame.onCall(call, errors);
-  }
-
-  onStep(step: NamedStep): void {
-    this.#parts.blame.onStep(step);
-  }
-
-  onWait(): void {
-    this.#parts.blame.onWait();
+    this.blame.onError(error, this.branches);
   }
 
   onChildren(wait: number, completed: number): void {
     this.#retried.later.onChildren(wait, completed);
   }
 
-  onCombinator(result: Promise<unknown>, members: readonly unknown[] | undefined): void {
-    this.#names.branches.onCombinator(result, members);
-  }
-
-  onPatched(): PassedBy {
-    return this.#names.onPatched();
-  }
-
   onSettled(hasReturned: boolean): void {
-    if (!this.#sequence.scope) this.#parts.blame.isDeliberate = this.#parts.run.turns.isInTurn;
-    if (hasReturned) this.#names.branches.joinIfAlone();
-  }
-
-  blame(thrown: unknown): readonly Received[] {
-    return this.#parts.blame.find(thrown);
+    if (!this.#sequence.scope) this.blame.isDeliberate = this.#parts.run.turns.isInTurn;
+    if (hasReturned) this.branches.joinIfAlone();
   }
 
   explainUnmatched(type: string, position: number | undefined): Error | undefined {
@@ -200,34 +147,22 @@ class Heuristics implements Inference {
     return later.errorFor(run, `a child of type "${type}"`, "key");
   }
 
-  onCall(call: Call): void {
-    this.#names.onCall(call);
-  }
-
-  onDelivered(call: Call): void {
-    this.#names.onDelivered(call);
-  }
-
-  advance(): boolean {
-    return this.#names.advance();
-  }
-
   onSuspended(): void {
     this.#unlock?.();
   }
 
   close(): void {
     this.#unlock?.();
-    this.#names.order.close();
+    this.order.close();
   }
 
   /** Replays the task strictly, or fails it if that has not helped. */
-  #stop(name: string): void {
+  protected onAmbiguous(name: string): void {
     const [{ run, snooze, isStrict }, { scope }] = [this.#parts, this.#sequence];
     if (scope !== undefined) run.functions.interrupt(scope);
     // A run that is ending no longer holds outcomes back, so its order proves nothing.
     const isEnding = scope === undefined ? run.suspender.isEnding : run.isInterrupted;
-    if (!isEnding && isStrict) run.diverge(sharedNameError(name, run, this.#names.steps));
+    if (!isEnding && isStrict) run.diverge(sharedNameError(name, run, this.steps));
     else if (!isEnding) {
       run.isRestarting = true;
       run.beforeNextEffect(run.log.appendMarker(STRICT_MARKER), "its order");

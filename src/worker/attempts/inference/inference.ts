@@ -53,14 +53,27 @@ export type PassedBy = number | null | undefined;
 
 /** Follows one sequence of calls. A method that returns a promise delays its call. */
 export interface Inference extends Sequencer {
-  /** Whether the sequence has several branches at the moment. */
-  readonly isParallel: boolean;
+  readonly branches: {
+    readonly isParallel: boolean;
+    onCombinator(result: Promise<unknown>, members: readonly unknown[] | undefined): void;
+  };
+  /** The ID identifies a request across runs. */
+  readonly order: { requestIdOf(subject: string): string };
+  /** Chooses the errors that an operator's retry discards. */
+  readonly blame: {
+    /** The errors that no hand-written compensation can have followed. */
+    readonly uncompensated: readonly Received[];
+    onStep(step: NamedStep): void;
+    /** With the errors that the call is the first to follow. Undefined is a submission in a step. */
+    onCall(call: Call | undefined, followed: readonly Received[]): void;
+    onWait(): void;
+    /** The errors that have led the handler to throw. */
+    find(thrown: unknown): readonly Received[];
+  };
   /** Whether a result that a branch has received is not yet known to be its own. */
   readonly isProvisional: boolean;
   /** Whether `confirm` needs the latest step's branch to be awaiting it, which takes a few microtasks. */
   readonly readsStack: boolean;
-  /** The errors that no hand-written compensation can have followed. */
-  readonly uncompensated: readonly Received[];
   /** For the calls inside a step. */
   nested(sequence: ObservedSequence): Inference;
   /** Call it before the handler, and before the function of a step that has had nested steps. */
@@ -69,10 +82,6 @@ export interface Inference extends Sequencer {
   nameOf(kind: StepKind, name: string): string;
   /** The same for `ctx.step`. Call it synchronously, and await a promise directly. */
   nameOfStep(name: string): string | Promise<string>;
-  /** Identifies a request across runs. */
-  requestIdOf(subject: string): string;
-  /** Call it before the step's call begins. */
-  onStep(step: NamedStep): void;
   admit(call: Call, history: CallHistory): Promise<void> | undefined;
   admitRequest(isNew: boolean): Promise<void> | undefined;
   /** Whether a call with this data may receive the child that is recorded at this position. */
@@ -82,16 +91,10 @@ export interface Inference extends Sequencer {
   /** @param retriedId that of the step's last final error which an operator has retried */
   onResult(step: NamedStep, value: string | undefined, retriedId: string | undefined): void;
   onError(error: Received): void;
-  /** Called for each call, with the errors that it is the first to follow. Undefined is a submission in a step. */
-  onFollowed(call: Call | undefined, errors: readonly Received[]): void;
-  onWait(): void;
   /** Called for the outcome of a wait for children, with its number and the count of completed ones. */
   onChildren(wait: number, completed: number): void;
-  onCombinator(result: Promise<unknown>, members: readonly unknown[] | undefined): void;
   onPatched(): PassedBy;
   onSettled(hasReturned: boolean): void;
-  /** The errors of steps that have led the handler to throw. */
-  blame(thrown: unknown): readonly Received[];
   /** Why no call has claimed the child at this position, if a retry can explain it. */
   explainUnmatched(type: string, position: number | undefined): Error | undefined;
 }

@@ -29,15 +29,13 @@ interface Claim extends CallHistory {
   verdict?: "own" | "assumed";
 }
 
-export class SharedNames implements ResponseOrder {
+export abstract class SharedNames implements ResponseOrder {
   readonly branches: Branches;
   readonly order: OutcomeOrder;
   readonly origins: CallOrigins;
   readonly #run: RunState;
   readonly #turns: Turns;
   readonly #record: CauseRecord;
-  readonly #sequence: string;
-  readonly #onAmbiguous: (name: string) => void;
   readonly #claims = new Map<string, Claim>();
   /** The calls without a verdict, and those whose effects must wait for the verdicts of others. */
   readonly #doubts = new Map<Claim, () => void>();
@@ -46,8 +44,6 @@ export class SharedNames implements ResponseOrder {
   readonly #extended = new Set<string>();
   /** See `CauseEntry.drifted`. */
   readonly #drifted = new Set<BranchCall>();
-  /** The shared names of which a call has followed another outcome than before. */
-  readonly #moved = new Set<string>();
   /** A name whose numbers are right only if the rest of the recorded order repeats too. */
   #trusted: string | undefined;
   /** A shared call that an earlier release has stored. */
@@ -70,18 +66,15 @@ export class SharedNames implements ResponseOrder {
     run: RunState,
     turns: Turns,
     record: CauseRecord,
-    sequence: string,
+    protected readonly sequenceId: string,
     readonly canRestart: boolean,
-    onAmbiguous: (name: string) => void,
   ) {
     this.#deferred = record.isActive ? undefined : [];
     this.#run = run;
     this.#turns = turns;
     turns.responseOrder = this;
     this.#record = record;
-    this.#sequence = sequence;
-    this.#onAmbiguous = onAmbiguous;
-    this.order = new OutcomeOrder(run, turns, record, sequence);
+    this.order = new OutcomeOrder(run, turns, record, sequenceId);
     this.branches = new Branches(turns, {
       onJoin: () => this.#onJoin(),
       onSettled: () => this.#track(() => this.order.leading.clear()),
@@ -156,20 +149,14 @@ export class SharedNames implements ResponseOrder {
     this.#note(isBare, !isBare || !isStep(call));
   }
 
-  /** Call it for an admitted step, in a function that its caller is awaiting. Returns whether it may continue. */
-  confirm(step: Call): boolean {
-    const call = this.branches.open.get(step);
-    if (call === undefined || !this.branches.isFanOut || HAS_ID.test(call.name)) return true;
-    if (
-      this.#deferred &&
-      (call.reaction.cause || call !== this.branches.open.values().next().value)
-    )
-      return true;
-    const { id, name, reaction } = call;
-    const isOwn = this.origins.confirm(nameIn(name), id, reaction.cause === undefined);
-    if (!this.#moved.has(name)) return true;
-    if (!isOwn) this.#stop(name);
-    return !this.#isStopped;
+  /** Call it for an admitted step, in a function that its caller is awaiting. */
+  readMember(step: Call): void {
+    const { open, isFanOut } = this.branches;
+    const call = open.get(step);
+    if (call === undefined || !isFanOut || HAS_ID.test(call.name)) return;
+    const isAtStart = call.reaction.cause === undefined;
+    if (this.#deferred === undefined || (isAtStart && call === open.values().next().value))
+      this.origins.record(nameIn(call.name), call.id, isAtStart);
   }
 
   onDelivered(delivered: Call): void {
@@ -279,6 +266,8 @@ export class SharedNames implements ResponseOrder {
     return this.#waitingCount < count;
   }
 
+  protected abstract onAmbiguous(name: string): void;
+
   #track<Value>(record: () => Value): Value | undefined {
     if (this.#deferred === undefined) return record();
     this.#deferred.push(record);
@@ -385,7 +374,7 @@ export class SharedNames implements ResponseOrder {
     this.#trusted = this.#unrecorded = undefined;
     this.#retried = new RetriedBranches(this.#record, this.order, this.branches);
     this.#isReordered = this.#hasAssumed = false;
-    for (const state of [this.#claims, this.#extended, this.#drifted, this.#moved]) state.clear();
+    for (const state of [this.#claims, this.#extended, this.#drifted]) state.clear();
     this.#excused.clear();
     this.order.onJoin();
   }
@@ -430,7 +419,7 @@ export class SharedNames implements ResponseOrder {
       previous !== undefined &&
       isSameKind(this.origins.of(previous.call.id), this.origins.of(call.id));
     if (isBehind && previous.verdict === undefined) return "wait";
-    if (after === undefined) return this.#verdictOnUnrecorded(claim, previous);
+    if (after === undefined) return this.#verdictOnUnrecorded(claim);
     if (io === true && call.reaction.trigger === "io") return "own";
     const isShared = call.isShared || shared !== undefined;
     if (!claim.isUnused && this.#retried.mayHaveShifted(call)) return "ambiguous";
@@ -444,27 +433,20 @@ export class SharedNames implements ResponseOrder {
     const { order } = this;
     const isRepeated = order.isExact && !claim.isDisplaced && (drifted !== true || claim.isUnused);
     if (isRepeated && order.hasDelivered(after)) {
-      if (isShared && !isMatch) this.#moved.add(call.name);
       if (isShared) this.#trusted = call.name;
       if (isShared && !this.#retried.isResuming) this.#report(call.name);
       return "own";
     }
     const canConfirm = (drifted !== true || claim.isUnused) && order.expected !== call.id;
     if (mayWait && canConfirm && (isShared || !this.#isRacing)) return "wait";
-    if (isShared || this.#mayHaveRival(call, after)) return "ambiguous";
-    return claim.isUnused ? "own" : this.#verdictOnMoved(call, after);
+    if (isShared) return "ambiguous";
+    return claim.isUnused ? "own" : "assumed";
   }
 
   /** The call is new, or was made before causes were recorded. */
-  #verdictOnUnrecorded(
-    { call, stored }: Claim,
-    previous: Claim | undefined,
-  ): "own" | "assumed" | "wait" | "ambiguous" {
+  #verdictOnUnrecorded({ call, stored }: Claim): "own" | "assumed" | "ambiguous" {
     const { cause } = call.reaction;
-    if (stored === undefined) {
-      const isTwin = previous?.verdict === "assumed" && previous.call.reaction === call.reaction;
-      return isTwin ? "ambiguous" : "own";
-    }
+    if (stored === undefined) return "own";
     if (call.isShared) this.#unrecorded ??= { name: call.name, position: stored.position };
     const leader = cause && this.#claims.get(cause.id);
     if (leader === undefined || !isStep(call.call) || this.#run.options.isSimulated === true)
@@ -473,40 +455,7 @@ export class SharedNames implements ResponseOrder {
     const isNewer = (cause?.call.stored?.fence ?? Infinity) > (call.call.stored?.fence ?? Infinity);
     const mayBeDelayed = cause?.name === call.name || this.#run.thread.isLimited(this.#run.type);
     if (!isNewer || mayBeDelayed || leader.isRerun === true) return "own";
-    if (call.isShared) return "ambiguous";
-    return this.#mustWaitForNew((one) => isStep(one.call)) ? "wait" : "assumed";
-  }
-
-  /** Whether every branch started with this name, or the branch that had called it may be waiting for a limiter. */
-  #mayHaveRival({ name, reaction }: BranchCall, after: string): boolean {
-    if (HAS_ID.test(name) || !this.branches.isFanOut || this.#isRacing) return false;
-    if (after !== "") return !this.order.isStrict && !this.#claims.has(after);
-    return reaction.cause !== undefined && this.#record.countOf(shortDigest(name)) > 1;
-  }
-
-  /** The name was not shared, but another branch may have reached it first this time. */
-  #verdictOnMoved(call: BranchCall, after: string): "assumed" | "wait" {
-    const isRival = (one: BranchCall): boolean =>
-      this.#knownCauseOf(one) === after &&
-      (after === "" ? this.branches.isFanOut : this.#knownCauseOf(call) !== after);
-    return this.#mustWaitForNew(isRival) ? "wait" : "assumed";
-  }
-
-  /** Skips the calls that a deploy has added. */
-  #knownCauseOf(call: BranchCall): string {
-    let { cause } = call.reaction;
-    while (cause !== undefined && this.#claims.get(cause.id)?.isNew === true)
-      ({ cause } = cause.reaction);
-    return cause?.id ?? "";
-  }
-
-  #mustWaitForNew(matches: (call: BranchCall) => boolean): boolean {
-    if (this.#isRacing) return false;
-    for (const call of this.branches.open.values()) {
-      const claim = this.#claims.get(call.id);
-      if (claim?.isNew === true && claim.verdict !== undefined && matches(call)) return true;
-    }
-    return false;
+    return call.isShared ? "ambiguous" : "assumed";
   }
 
   /** Records an admitted call, and does so again if it becomes shared. */
@@ -535,7 +484,7 @@ export class SharedNames implements ResponseOrder {
       });
     }
     if (this.#record.get(id).drifted === true) this.#drifted.add(call);
-    if (isShared && shared === undefined) this.#record.update(id, { shared: this.#sequence });
+    if (isShared && shared === undefined) this.#record.update(id, { shared: this.sequenceId });
     if (isShared && (reaction.trigger !== undefined || this.#record.isFull)) this.#report(name);
   }
 
@@ -549,9 +498,13 @@ export class SharedNames implements ResponseOrder {
 
   #stop(name: string): void {
     if (this.#isStopped) return;
-    if (!this.canRestart && !this.#isRepeated(name)) return void this.#excused.add(name);
+    const isShared = (id: string): boolean =>
+      this.#record.countOf(this.#record.get(id).name ?? "") > 1;
+    // Branches whose names all differ cannot receive each other's results.
+    if (!this.canRestart && !this.#isRepeated(name) && !this.order.recorded.some(isShared))
+      return void this.#excused.add(name);
     this.#isStopped = true;
-    this.#onAmbiguous(name);
+    this.onAmbiguous(name);
   }
 }
 

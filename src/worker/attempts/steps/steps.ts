@@ -239,7 +239,7 @@ export class Steps {
     } catch (error) {
       return placeholderFor(error);
     }
-    this.workflow?.inference?.onWait();
+    this.workflow?.inference?.blame.onWait();
     const { value, position } = await this.#sendInOrder(call.label, check)
       .then((finished) => finished ?? this.#watch({ children: true, descendants, check }))
       .catch((error: unknown) => {
@@ -314,7 +314,7 @@ export class Steps {
 
   async #sendInOrder<Value>(subject: string, send: () => Promise<Value>): Promise<Value> {
     const { run } = this;
-    const id = this.workflow?.inference?.requestIdOf(subject) ?? "";
+    const id = this.workflow?.inference?.order.requestIdOf(subject) ?? "";
     const value = await run.turns.request(id, async () => {
       await run.ready();
       await run.recordRaces();

@@ -141,7 +141,7 @@ export class FinalErrors implements ErrorRules {
   /** @param call undefined for a submission inside a step */
   onCall(call: Call | undefined, caller: Caller): void {
     const errors = this.#unhandledBy(caller);
-    this.#inference?.onFollowed(call, errors);
+    this.#inference?.blame.onCall(call, errors);
     for (const error of errors) {
       const isNext = call !== undefined && isNextOnBranch(error);
       this.#markHandled(error.id, isNext ? JSON.stringify(call.key) : "");
@@ -185,7 +185,7 @@ export class FinalErrors implements ErrorRules {
     const causes = this.#causesOf(thrown);
     const { retryable, error } = failureOf(thrown);
     if (causes.length === 0 && retryable && !run.isLastAttempt) return thrown;
-    const blamed = this.#inference?.blame(thrown) ?? causes;
+    const blamed = this.#inference?.blame.find(thrown) ?? causes;
     this.failedSteps = blamed.map(({ step }) => step);
     await this.endUnhandled(blamed.map(({ id }) => id));
     const repeated = causes.find(({ id }) => this.#has("ended", id));
@@ -212,7 +212,7 @@ export class FinalErrors implements ErrorRules {
     // Parallel steps that were still retrying get new attempts too.
     for (const [call, step] of this.#started)
       if (call.isSettling !== true && this.#countOf(step) > 0) ended.add(this.lastId(step));
-    const uncompensated = new Set(this.#inference?.uncompensated.map(({ id }) => id));
+    const uncompensated = new Set(this.#inference?.blame.uncompensated.map(({ id }) => id));
     await unobserved.allSettled(
       Array.from(ended, (id) =>
         log.appendMarker(`ended:${id}`, uncompensated.has(id) ? "true" : ""),

@@ -4,8 +4,9 @@
 // write, and also show which runs knew the name.
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
 import type { Inference, PassedBy } from "../inference/inference.js";
-import { labelFor, type RecordedCall } from "../replay/calls.js";
+import { labelFor, nameIn, type RecordedCall } from "../replay/calls.js";
 import type { RunState } from "../replay/run-state.js";
+import { tryIdOf } from "../steps/step-errors.js";
 import type { StoredStep } from "../steps/step-log.js";
 import { announcementsIn } from "./undo-record.js";
 
@@ -52,7 +53,7 @@ export class Patches {
     const unwritten = this.#unwritten.get(name) ?? [];
     this.#unwritten.set(name, unwritten);
     const stored = patch.values.get((patch.count += 1));
-    const value = stored ?? !this.#hasPassed(patch, passedBy, inference?.isParallel);
+    const value = stored ?? !this.#hasPassed(patch, passedBy, inference?.branches.isParallel);
     if (stored === undefined) unwritten.push([patch.count, value]);
     return value;
   }
@@ -73,9 +74,11 @@ export class Patches {
     if (passedBy !== undefined) return passedBy !== null && !knowingFences.has(passedBy);
     const { calls, log, options } = this.#run;
     let { lastStoredPosition } = calls;
+    // No earlier run has continued from the new result of a step that an operator has retried.
+    const { label = "", stored } = calls.lastDelivered ?? {};
+    if (!stored && log.precedes(`failed:${tryIdOf(nameIn(label), 1)}`, "rerun:")) return false;
     if (isParallel && calls.lastDelivered !== undefined) {
       // Other branches have records beyond this outcome. Only later commits can have followed its arrival.
-      const { stored } = calls.lastDelivered;
       if (stored === undefined) return false;
       const { position, finishedAtMs } = log.findMarker(`order:${stored.position}`) ?? stored;
       lastStoredPosition = position;

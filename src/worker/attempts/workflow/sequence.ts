@@ -31,7 +31,7 @@ export class Sequence {
   }
 
   get isParallel(): boolean {
-    return this.inference?.isParallel ?? this.calls.hasOverlapped;
+    return this.inference?.branches.isParallel ?? this.calls.hasOverlapped;
   }
 
   /** The name under which the next call is stored. */

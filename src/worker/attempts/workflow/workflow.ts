@@ -80,7 +80,7 @@ export class Workflow {
       this.rollback = new Rollback(run, this.errors, this.#tries, inference, snooze);
     run.countsConsecutiveFailures = options.resetAttempts === true;
     run.races.onDecided = (members) => this.events.onRaceDecided(members);
-    run.onJoin = (...join) => this.#sequence.inference?.onCombinator(...join);
+    run.onJoin = (...join) => this.#sequence.inference?.branches.onCombinator(...join);
   }
 
   /** Whether the current code only repeats what an earlier run has done. */
@@ -161,7 +161,7 @@ export class Workflow {
   /** Resolves when a sleep or a wait for an event may continue. */
   async admitWait(call: Call, stored: StoredStep | undefined): Promise<void> {
     await this.#top.admit(call, { stored });
-    this.inference?.onWait();
+    this.inference?.blame.onWait();
     const isOpen =
       stored?.status === StepStatus.WAITING &&
       this.#run.log.findMarker(`order:${stored.position}`) === undefined;
@@ -246,7 +246,7 @@ export class Workflow {
     const { given, numbered, name, policy } = step;
     const isNested = sequence !== this.#top;
     if (!isNested && run.suspender.isEnding) return never();
-    sequence.inference?.onStep(step);
+    sequence.inference?.blame.onStep(step);
     const label = labelFor({ kind: StepKind.RUN, name });
     const labelOf = (one: string): string =>
       one === name ? label : labelFor({ kind: StepKind.RUN, name: one });
