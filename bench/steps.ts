@@ -1,12 +1,13 @@
 // Durable steps: throughput compared with DBOS on PostgreSQL, a replay, a parent with many children, and the
 // memory of nodes and a worker with many sleeping jobs. npm run bench -- steps
 import { spawn } from "node:child_process";
+import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { Argument } from "commander";
 import { integerParser } from "../src/cli/context.js";
 import { ExitError } from "../src/tooling/exit.js";
 import { print, printError } from "../src/cli/terminal/output.js";
-import { waitForExit } from "../test/support/built-cli.js";
+import { packageRoot, waitForExit } from "../test/support/built-cli.js";
 import { MissingToolError } from "./headline/environments.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { killProcess } from "./measuring/kill-process.js";
@@ -28,14 +29,22 @@ interface Options extends OutputOptions {
   readonly dbosPool: number;
   readonly children: readonly number[];
   readonly sleepers: number;
+  readonly baseline?: string;
 }
 
 const TASKMESH = "taskmesh";
+const BASELINE = "baseline";
 /** The memory limit for each node and for the worker, with sleeping jobs. */
 const MEMORY_LIMIT_MB = 350;
 const WORKER_PEAK = "worker, peak, MB";
 const APPLICATION = fileURLToPath(new URL("steps/application.mjs", import.meta.url));
-const CASES = { throughput, replay, children, sleepers };
+const FAN_OUTS = {
+  "50 branches": { count: 50 },
+  "50 branches, IDs without digits": { count: 50, variant: "letters" },
+  "50 branches, steps with options": { count: 50, variant: "options" },
+  "5 branches": { count: 5 },
+};
+const CASES = { throughput, parallel, replay, children, sleepers };
 type Case = keyof typeof CASES;
 /** The memory limit violations, which are reported after the results have been printed. */
 const limitViolations: string[] = [];
@@ -67,9 +76,11 @@ const command = benchmark("steps", "Durable steps. DBOS needs PostgreSQL.")
     [10_000, 100_000],
   )
   .option("--sleepers <count>", "sleeping jobs", integerParser("--sleepers", 1, 1e7), 100_000)
+  .option("--baseline <folder>", "a built checkout whose worker the case parallel measures too")
   .action(async (selectedCases: readonly Case[], options: Options) => {
     const cases = selectedCases.length > 0 ? selectedCases : (Object.keys(CASES) as Case[]);
     const systems = cases.includes("throughput") ? [TASKMESH, DBOS] : [TASKMESH];
+    if (options.baseline !== undefined) systems.push(BASELINE);
     const results = new Results("Durable steps", systems);
     for (const name of cases) await CASES[name](results, options);
     results.print();
@@ -109,6 +120,24 @@ async function throughput(results: Results, options: Options): Promise<void> {
     for (const measurement of round % 2 === 0 ? measurements : measurements.toReversed())
       await measurement();
   }
+}
+
+/** The CPU time of a worker that has its process to itself. Each branch has two steps with names of their own. */
+async function parallel(results: Results, options: Options): Promise<void> {
+  const workers = [{ system: TASKMESH, folder: packageRoot }];
+  if (options.baseline !== undefined)
+    workers.push({ system: BASELINE, folder: path.resolve(options.baseline) });
+  await withMesh(options, async (nodes) => {
+    for (let round = 0; round < options.rounds; round += 1)
+      for (const [workload, shape] of Object.entries(FAN_OUTS))
+        for (const { system, folder } of round % 2 === 0 ? workers : workers.toReversed())
+          await runApplication(results, system, workload, {
+            mode: "parallel",
+            nodes,
+            folder,
+            ...shape,
+          });
+  });
 }
 
 async function replay(results: Results, options: Options): Promise<void> {

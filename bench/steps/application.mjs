@@ -25,6 +25,8 @@ const BATCH = 1_000;
 const DAY_MS = 86_400_000;
 const WARM_UP_CHILDREN = 2_000;
 const SLEEPER_SLOTS = 500;
+const PARALLEL_STEPS = 50_000;
+const PARALLEL_JOBS = 10;
 const MODES = {
   steps: measureSteps,
   dbos: measureDbos,
@@ -32,10 +34,12 @@ const MODES = {
   children: measureChildren,
   sleepers: startSleepers,
   submitSleepers,
+  parallel: measureParallel,
+  submitFanOuts,
 };
 
-const { mode, nodes, url, folder, poolSize, jobs, steps, seconds, warmUpMs, count } =
-  /** @type {{mode: keyof typeof MODES, nodes: string[], url: string, folder: string} & Record<"poolSize" | "jobs" | "steps" | "seconds" | "warmUpMs" | "count", number>} */ (
+const { mode, nodes, url, folder, variant, poolSize, jobs, steps, seconds, warmUpMs, count } =
+  /** @type {{mode: keyof typeof MODES, nodes: string[], url: string, folder: string, variant?: string} & Record<"poolSize" | "jobs" | "steps" | "seconds" | "warmUpMs" | "count", number>} */ (
     JSON.parse(process.argv[2] ?? "")
   );
 process.stdout.write(`${JSON.stringify(await MODES[mode]())}\n`);
@@ -95,6 +99,49 @@ function measureSteps() {
   return withWorker(jobs, (client) =>
     measureRate(async () => (await client.submit("job", null)).result()),
   );
+}
+
+async function measureParallel() {
+  const sdk = /** @type {typeof import("taskmesh/worker")} */ (
+    await import(`${folder}/dist/sdk/worker/index.js`)
+  );
+  const toLetter = (/** @type {string} */ digit) => "abcdefghij".charAt(Number(digit));
+  const ids = Array.from({ length: count }, (_, id) =>
+    variant === "letters" ? String(id).replaceAll(/\d/g, toLetter) : id,
+  );
+  const fanOut = sdk.workflow(async (_, ctx) => {
+    const step = (/** @type {string} */ name) =>
+      variant === "options" ? ctx.step(name, () => 1, { maxAttempts: 2 }) : ctx.step(name, () => 1);
+    const sums = await Promise.all(
+      ids.map(async (id) => (await step(`load-${id}`)) + (await step(`send-${id}`))),
+    );
+    return sums.reduce((a, b) => a + b);
+  });
+  const worker = sdk.createWorker({ nodes, concurrency: PARALLEL_JOBS, handlers: { fanOut } });
+  await worker.start();
+  await runInAnotherProcess("submitFanOuts");
+  const before = process.cpuUsage();
+  await runInAnotherProcess("submitFanOuts");
+  const { user, system } = process.cpuUsage(before);
+  await worker.stop();
+  return { "worker CPU time per step, µs": (user + system) / PARALLEL_STEPS };
+}
+
+async function submitFanOuts() {
+  const client = await connect({ nodes, timeoutMs: 60_000 });
+  const loop = async () => {
+    for (let done = 0; done < PARALLEL_STEPS / PARALLEL_JOBS; done += 2 * count)
+      assert.equal(await (await client.submit("fanOut", null)).result(), 2 * count);
+  };
+  await Promise.all(Array.from({ length: PARALLEL_JOBS }, loop));
+  await client.close();
+  return {};
+}
+
+/** @param {string} otherMode */
+function runInAnotherProcess(otherMode) {
+  const settings = JSON.stringify({ mode: otherMode, nodes, count });
+  return promisify(execFile)(process.execPath, [fileURLToPath(import.meta.url), settings]);
 }
 
 /** Measures from the resumption of the queue to the result, on a new worker. */
@@ -159,8 +206,7 @@ function startSleepers() {
       }
     };
     // Another process submits the tasks, so that this one holds only the worker's memory.
-    const settings = JSON.stringify({ mode: "submitSleepers", nodes, count });
-    await promisify(execFile)(process.execPath, [fileURLToPath(import.meta.url), settings]);
+    await runInAnotherProcess("submitSleepers");
     await waitUntilAsleep(count);
     const peakKb = /VmHWM:\s+(\d+) kB/.exec(readFileSync("/proc/self/status", "utf8"))?.[1];
     return {
