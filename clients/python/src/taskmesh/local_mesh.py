@@ -16,6 +16,7 @@ from .gen import task_pb2 as pb
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
 from .steps.current_task import CurrentTask, current_task, running
+from .steps.mode import Mode, block_on
 from .steps.workflow.local_steps import LocalSteps, invoked_from
 from .steps.workflow.policy import Policy
 from .task_info import TaskInfo, time_of
@@ -181,7 +182,7 @@ class LocalMesh(Connection):
                     stored.result = result_of(task, task._call(current))
                 except Exception as error:
                     if steps and not current.will_retry(error):
-                        steps.roll_back()
+                        block_on(steps.roll_back(Mode.BLOCKING))
                     raise
 
     async def _run_coroutine(self, task: Task[..., Any], stored: pb.Task) -> None:
@@ -192,7 +193,7 @@ class LocalMesh(Connection):
                     stored.result = result_of(task, await task._acall(current))
                 except Exception as error:
                     if steps and not current.will_retry(error):
-                        await steps.aroll_back()
+                        await steps.roll_back(Mode.ASYNC)
                     raise
 
     @contextmanager
@@ -241,7 +242,7 @@ def _steps_of(task: Task[..., Any], stored: pb.Task) -> LocalSteps | None:
     if task._step_defaults is None:
         return None
     assigned = TaskToRun(max_attempts=stored.max_attempts)
-    return LocalSteps(Policy(assigned, task._step_defaults, task.retry_on))
+    return LocalSteps(stored.id, Policy(assigned, task._step_defaults, task.retry_on))
 
 
 def _is_invoked() -> bool:

@@ -28,6 +28,7 @@ from ..gen.task_service_pb2 import (
 from ..listing import Listing, Page
 from ..round_trip import FOR_ANY_READER, encode_as, fields_of
 from ..steps.current_task import parent_link
+from ..steps.mode import Mode, block_on
 from ..steps.workflow.handle_waits import HandleWait
 from ..steps.workflow.workflow_family import WorkflowFamily
 from ..task_info import Duration, Status, StepFailure, StepInfo, TaskInfo, milliseconds, seconds_of
@@ -274,12 +275,12 @@ class Handle(Generic[R]):
 
     def _finished(self, timeout: Duration | None) -> task_pb2.Task:
         if wait := self._wait_of_parent(timeout):
-            return wait.run(self._wait_with_timeout)
+            return block_on(wait.run(self._wait_with_timeout, Mode.BLOCKING))
         return self._connection.background.run(self._wait_with_timeout(timeout))
 
     async def _afinished(self, timeout: Duration | None) -> task_pb2.Task:
         if wait := self._wait_of_parent(timeout):
-            return await wait.arun(self._wait_with_timeout)
+            return await wait.run(self._wait_with_timeout, Mode.ASYNC)
         return await self._connection.background.arun(self._wait_with_timeout(timeout))
 
     def _wait_of_parent(self, timeout: Duration | None) -> HandleWait | None:

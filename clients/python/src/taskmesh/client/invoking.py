@@ -8,6 +8,7 @@ from typing import Any
 
 from ..errors import ChildFailedError, NonRetryableError, TaskFailedError
 from ..steps.current_task import current_task, parent_link
+from ..steps.mode import Mode, block_on
 from ..steps.workflow.local_steps import invoked_from
 from ..steps.workflow.skips import Placeholder
 from ..steps.workflow.workflow_family import WorkflowFamily
@@ -22,7 +23,11 @@ def invoke(
     with _invoking():
         if family := _family(connection, options):
             child = submit()
-            return child if isinstance(child, Placeholder) else family.result(type, child.id)
+            return (
+                child
+                if isinstance(child, Placeholder)
+                else block_on(family.result(type, child.id, Mode.BLOCKING))
+            )
         with _locally():
             return submit().result()
 
@@ -36,7 +41,11 @@ async def ainvoke(
     with _invoking():
         if family := _family(connection, options):
             child = await submit()
-            return child if isinstance(child, Placeholder) else await family.aresult(type, child.id)
+            return (
+                child
+                if isinstance(child, Placeholder)
+                else await family.result(type, child.id, Mode.ASYNC)
+            )
         with _locally():
             return await (await submit()).aresult()
 
@@ -45,7 +54,8 @@ def _family(connection: Connection, options: Options) -> WorkflowFamily | None:
     """Returns None in a local mode."""
     if options.get("child") is False:
         raise NonRetryableError("invoke submits a child; remove child=False, or use submit")
-    if connection.is_local and (current_task()._local_steps or not current_task().id):
+    steps = current_task()._local_steps
+    if connection.is_local and ((steps and steps.policy) or not current_task().id):
         return None
     link = parent_link(connection)
     if link is None or not isinstance(family := link.family, WorkflowFamily):
@@ -74,5 +84,5 @@ def _locally() -> Iterator[None]:
         child = failure.task
         error = ChildFailedError(child.id, child.type, child.status, child.error)
         if steps := current_task()._local_steps:
-            steps.add_final(error)
+            steps.final_errors.append(error)
         raise error from None

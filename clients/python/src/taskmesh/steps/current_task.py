@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import json
 import logging
 import math
@@ -10,7 +9,7 @@ import os
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -18,22 +17,20 @@ from functools import partial
 from typing import Any, NoReturn, ParamSpec, TypeVar, cast, overload
 
 from ..errors import InvalidEventError, NonRetryableError, is_retryable
-from ..gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_SLEEP, STEP_STATUS_TIMED_OUT, Suspension
+from ..gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_SLEEP, STEP_STATUS_TIMED_OUT
 from ..gen.steps_pb2 import Step as StoredStep
 from ..gen.task_log_pb2 import TaskLogLine
 from ..listing import Listing
 from ..task_info import Duration
 from ..transport.connection import Connection
 from ..transport.writer import current_writer
-from ..values import Match, MismatchError, annotation_of, restore
+from ..values import Match, MismatchError, restore
 from .family import Children, TaskResult
 from .link import Link
+from .mode import Mode, block_on
 from .progress import Progress, ignored_warning, progress_of
 from .run import UNDOABLE_GRACE_SECONDS, Run, is_step_aborted, step_scope
-from .step_function import awaited
-from .step_options import Step, reject_undo, step_of, wait_ms
-from .step_values import step_json, step_result
-from .suspender import OpenWait
+from .step_options import Step, step_of, wait_ms
 from .workflow.local_steps import LocalSteps
 from .workflow.threads import observe_threads
 
@@ -82,7 +79,7 @@ class CurrentTask:
 
     def __post_init__(self) -> None:
         self._link: Link | None = None
-        #: Set for a workflow that runs without a mesh.
+        #: Set for a task that runs without a mesh.
         self._local_steps: LocalSteps | None = None
         #: The latest progress, until the worker takes it.
         self._unsent_progress: deque[Progress] = deque(maxlen=1)
@@ -164,12 +161,7 @@ class CurrentTask:
         :param name: a `Step` adds a timeout, retries or an undo
         """
         call = partial(function, *args, **kwargs)
-        if self._link is None:
-            for attempt in itertools.count(1):
-                with self._local_try(name, attempt):
-                    return cast(T, self._local_result(step_of(name), call, call()))
-        with running(self):
-            return cast(T, self._worker_link.steps.step(step_of(name), call))
+        return cast(T, block_on(self._step(name, call, Mode.BLOCKING)))
 
     @overload
     async def astep(
@@ -185,25 +177,14 @@ class CurrentTask:
         self, name: str | Step, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
     ) -> T: ...
     async def astep(self, name: str | Step, function: Any, /, *args: Any, **kwargs: Any) -> Any:
-        call = partial(function, *args, **kwargs)
+        return await self._step(name, partial(function, *args, **kwargs), Mode.ASYNC)
+
+    async def _step(self, name: str | Step, call: Callable[[], Any], mode: Mode) -> Any:
         if self._link is None:
-            for attempt in itertools.count(1):
-                with self._local_try(name, attempt):
-                    return self._local_result(step_of(name), call, await awaited(call()))
+            self._local_steps = self._local_steps or LocalSteps(self.id, None)
+            return await self._local_steps.step(step_of(name), call, mode)
         with running(self):
-            return await self._worker_link.steps.astep(step_of(name), call)
-
-    def _local_try(self, name: str | Step, attempt: int) -> AbstractContextManager[None]:
-        steps = self._local_steps
-        if steps is None and self.id:
-            reject_undo(step_of(name))
-        return steps.trying(step_of(name), attempt) if steps else nullcontext()
-
-    def _local_result(self, step: Step, call: Callable[[], Any], value: Any) -> Any:
-        if self._local_steps and step.undo:
-            undo = partial(step.undo, _copy_as_step_result(step.name, call, value))
-            self._local_steps.undos.append((step, undo))
-        return _copy_as_step_result(step.name, call, value)
+            return await self._link.steps.step(step_of(name), call, mode)
 
     def patched(self, name: str) -> bool:
         """Marks code that a deploy has added to a workflow.
@@ -221,12 +202,12 @@ class CurrentTask:
         """Suspends the task. The first call with this name fixes the wake time."""
         ms = wait_ms("duration", duration)
         if self._link is not None:
-            self._link.steps.wait(STEP_KIND_SLEEP, name, ms)
+            block_on(self._link.steps.wait(STEP_KIND_SLEEP, name, ms, Mode.BLOCKING))
 
     async def asleep(self, name: str, duration: Duration) -> None:
         ms = wait_ms("duration", duration)
         if self._link is not None:
-            await self._link.steps.await_(STEP_KIND_SLEEP, name, ms)
+            await self._link.steps.wait(STEP_KIND_SLEEP, name, ms, Mode.ASYNC)
 
     @overload
     def wait_for_event(self, name: str, timeout: None = None, *, type: type[T]) -> T: ...
@@ -250,7 +231,8 @@ class CurrentTask:
         :raises InvalidEventError: if the value does not match `type`
         """
         ms = None if timeout is None else wait_ms("timeout", timeout)
-        return _event_value(self._worker_link.steps.wait(STEP_KIND_EVENT, name, ms), default, type)
+        event = block_on(self._worker_link.steps.wait(STEP_KIND_EVENT, name, ms, Mode.BLOCKING))
+        return _event_value(event, default, type)
 
     @overload
     async def await_for_event(self, name: str, timeout: None = None, *, type: type[T]) -> T: ...
@@ -270,37 +252,33 @@ class CurrentTask:
         self, name: str, timeout: Duration | None = None, default: Any = None, *, type: Any = Any
     ) -> Any:
         ms = None if timeout is None else wait_ms("timeout", timeout)
-        return _event_value(
-            await self._worker_link.steps.await_(STEP_KIND_EVENT, name, ms), default, type
-        )
+        event = await self._worker_link.steps.wait(STEP_KIND_EVENT, name, ms, Mode.ASYNC)
+        return _event_value(event, default, type)
 
     def wait_for_children(self, *, descendants: bool = False) -> Children:
         """Suspends the task until every task that it has submitted has finished.
 
         :param descendants: also wait for, count and list the children of children, at any depth
         """
-        return self._worker_link.family.wait(descendants)
+        return block_on(self._worker_link.family.wait(descendants, Mode.BLOCKING))
 
     async def await_for_children(self, *, descendants: bool = False) -> Children:
-        return await self._worker_link.family.await_(descendants)
+        return await self._worker_link.family.wait(descendants, Mode.ASYNC)
 
     def snooze(self, duration: Duration) -> NoReturn:
         """Runs the handler again after a delay, without using an attempt."""
-        run, wait = self._worker_link.run, Suspension(snooze_ms=wait_ms("duration", duration))
-        if (workflow := self._worker_link.workflow) and workflow.rollback and not step_scope.get():
-            workflow.rollback.hold()
-        with run.working():
-            run.is_snoozed = True
-        run.suspend(wait)
+        block_on(self._snooze(duration, Mode.BLOCKING))
 
     async def asnooze(self, duration: Duration) -> NoReturn:
-        run, wait = self._worker_link.run, Suspension(snooze_ms=wait_ms("duration", duration))
-        if (workflow := self._worker_link.workflow) and workflow.rollback and not step_scope.get():
-            await workflow.rollback.ahold()
-        with run.working():
-            run.is_snoozed = True
-        await self._worker_link.steps.suspender.park(OpenWait(wait))
-        run.suspend(wait)
+        await self._snooze(duration, Mode.ASYNC)
+
+    async def _snooze(self, duration: Duration, mode: Mode) -> NoReturn:
+        link, ms = self._worker_link, wait_ms("duration", duration)
+        if (workflow := link.workflow) and workflow.rollback and not step_scope.get():
+            await workflow.rollback.hold(mode)
+        with link.run.working():
+            link.run.is_snoozed = True
+        await link.steps.snooze(ms, mode)
 
     def results(self) -> list[TaskResult]:
         """The outcomes of the tasks in `after`, in order."""
@@ -320,11 +298,6 @@ class CurrentTask:
                 "this call needs a task that a worker runs; in a test, use taskmesh.testing"
             )
         return self._link
-
-
-def _copy_as_step_result(name: str, call: Callable[[], Any], value: Any) -> Any:
-    annotation = annotation_of(call, "return")
-    return step_result(name, step_json(name, value, annotation), annotation)
 
 
 def _event_value(step: StoredStep, default: Any, annotation: Any) -> Any:

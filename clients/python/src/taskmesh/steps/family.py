@@ -22,6 +22,7 @@ from ..task_info import ChildCounts, ErrorCause, Status, status_of
 from ..transport.connection import Connection
 from ..transport.writes import CROCKFORD
 from ..values import json_of
+from .mode import Mode
 from .run import Run
 from .step_runner import stored_value
 
@@ -87,10 +88,7 @@ class Family(ABC, Generic[S]):
         """Runs in the background loop of the connection."""
 
     @abstractmethod
-    def wait(self, descendants: bool) -> Children: ...
-
-    @abstractmethod
-    async def await_(self, descendants: bool) -> Children: ...
+    async def wait(self, descendants: bool, mode: Mode) -> Children: ...
 
     def recorded(self, site: S) -> SubmitTaskResponse | None:
         """The response, if it is known without leaving the handler's event loop."""

@@ -10,7 +10,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, NoReturn, TypeVar
 
 from ..errors import NonRetryableError
 from ..gen.steps_pb2 import (
@@ -25,6 +25,7 @@ from ..gen.steps_pb2 import (
 from ..gen.steps_pb2 import Step as StoredStep
 from ..transport.writer import excuses
 from ..values import MismatchError, restore
+from .mode import Mode
 from .replay.branches import Call, branch_scope, digest, spawn_scope
 from .replay.sequencer import BranchObserver, Replay
 from .replay.turns import UNRECORDED_RANK
@@ -73,10 +74,7 @@ class Steps(ABC, Generic[F]):
         """Follows `finish`, once the steps in flight have finished."""
 
     @abstractmethod
-    def _run_with_retries(self, step: Step, call: Callable[[], Any]) -> Any: ...
-
-    @abstractmethod
-    async def _arun_with_retries(self, step: Step, call: Callable[[], Any]) -> Any: ...
+    async def _run_with_retries(self, step: Step, call: Callable[[], Any], mode: Mode) -> Any: ...
 
     @abstractmethod
     def _new_failure(self, step: Step, error: Exception) -> F: ...
@@ -93,60 +91,45 @@ class Steps(ABC, Generic[F]):
         """Whether the error is known to make the task dead, even if it has attempts left."""
         return self.is_final
 
-    def start(self, call: Call) -> None:
+    async def admit(self, call: Call, mode: Mode) -> None:
         """Precedes the effects of a call that has no stored outcome."""
-        self.replay.start(call)
+        await self.replay.admit(call, mode)
 
-    async def admit(self, call: Call) -> None:
-        await self.replay.admit(call)
+    async def wait(
+        self, kind: StepKind, name: str, duration_ms: int | None, mode: Mode
+    ) -> StoredStep:
+        await self.load(mode)
+        return await self._await(kind, self._claim(kind, name), duration_ms, mode)
 
-    def wait(self, kind: StepKind, name: str, duration_ms: int | None) -> StoredStep:
-        self.load()
-        return self._wait(kind, self._claim(kind, name), duration_ms)
-
-    async def await_(self, kind: StepKind, name: str, duration_ms: int | None) -> StoredStep:
-        await self.aload()
-        return await self._await(kind, self._claim(kind, name), duration_ms)
-
-    def step(self, step: Step, call: Callable[[], Any]) -> Any:
-        try:
-            return self._run_with_retries(step, call)
-        except Draining:
-            self._run.suspend(Suspension(snooze_ms=0))
-
-    async def astep(self, step: Step, call: Callable[[], Any]) -> Any:
+    async def step(self, step: Step, call: Callable[[], Any], mode: Mode) -> Any:
         with suppress(Draining):
-            return await self._arun_with_retries(step, call)
-        await self.suspender.park(OpenWait(Suspension(snooze_ms=0)))
+            return await self._run_with_retries(step, call, mode)
+        await self.snooze(0, mode)
 
-    def _wait(self, kind: StepKind, name: str, duration_ms: int | None) -> StoredStep:
+    async def snooze(self, duration_ms: int, mode: Mode) -> NoReturn:
+        wait = Suspension(snooze_ms=duration_ms)
+        if mode is Mode.ASYNC:
+            await self.suspender.park(OpenWait(wait), mode)
+        self._run.suspend(wait)
+
+    async def _await(
+        self, kind: StepKind, name: str, duration_ms: int | None, mode: Mode
+    ) -> StoredStep:
         """Returns the finished wait, or suspends the task."""
         with self.call(wait_label(kind, name)) as call:
             stored = self._find(name, kind)
             if stored and (step := self._finished_wait(stored)):
-                self.replay.deliver_blocking(call, self._rank_of_end(stored), stored)
+                await self.replay.deliver(call, self._rank_of_end(stored), mode, stored)
                 return step
-            self.start(call)
-            self.prepare()
+            await self.admit(call, mode)
+            await self.prepare(mode)
             if stored is None:
-                self._run.run(self.log.flush(self.log.append(name, "", duration_ms, kind)))
-            step = self.suspender.park_blocking(self._open_wait(kind, name, duration_ms, stored))
-            self.replay.deliver_blocking(call, None, None)
-            return self._record_local_expiry(step)
-
-    async def _await(self, kind: StepKind, name: str, duration_ms: int | None) -> StoredStep:
-        with self.call(wait_label(kind, name)) as call:
-            stored = self._find(name, kind)
-            if stored and (step := self._finished_wait(stored)):
-                await self.replay.deliver(call, self._rank_of_end(stored))
-                return step
-            await self.admit(call)
-            await self.aprepare()
-            if stored is None:
-                await self._flush(self.log.append(name, "", duration_ms, kind))
-            step = await self.suspender.park(self._open_wait(kind, name, duration_ms, stored))
+                await mode.call(
+                    self._run, self.log.flush(self.log.append(name, "", duration_ms, kind))
+                )
+            step = await self.suspender.park(self._open_wait(kind, name, duration_ms, stored), mode)
             step = self._record_local_expiry(step)
-            await self.replay.deliver(call, None)
+            await self.replay.deliver(call, None, mode)
             return step
 
     def _finished_wait(self, stored: Stored) -> StoredStep | None:
@@ -214,27 +197,18 @@ class Steps(ABC, Generic[F]):
         self.suspender.touch()
         return call
 
-    def load(self) -> None:
+    async def load(self, mode: Mode) -> None:
         """Reads what earlier runs have stored."""
-        if self._run.assigned.resumed and not self.log.is_loaded:
-            self._run.run(self.log.load())
-        self.replay.read()
-
-    async def aload(self) -> None:
-        if self._run.owner is None and step_scope.get() is None:
+        if mode is Mode.ASYNC and self._run.owner is None and step_scope.get() is None:
             self._run.branches.adopt_running_loop()
         if self._run.assigned.resumed and not self.log.is_loaded:
-            await self._run.arun(self.log.load())
+            await mode.call(self._run, self.log.load())
         self.replay.read()
 
-    def prepare(self) -> None:
+    async def prepare(self, mode: Mode) -> None:
         """Makes the markers durable before the handler acts."""
         if not self.log.is_loaded or self.log.needs_flush:
-            self._run.run(self._synchronize())
-
-    async def aprepare(self) -> None:
-        if not self.log.is_loaded or self.log.needs_flush:
-            await self._run.arun(self._synchronize())
+            await mode.call(self._run, self._synchronize())
 
     def unused_after(self, position: int) -> list[Stored]:
         """The later steps and waits that the handler has not asked for, except nested steps."""
@@ -257,22 +231,18 @@ class Steps(ABC, Generic[F]):
         if call and self._run.is_draining():
             raise Draining
 
-    def _execute(self, step: Step, call: Callable[[], Any], annotation: Any) -> Write | F:
-        name, started_at = step.name, time.monotonic()
+    async def _execute(
+        self, step: Step, call: Callable[[], Any], annotation: Any, mode: Mode
+    ) -> Write | F:
+        started_at = time.monotonic()
         try:
-            text = step_json(name, call_blocking(self._run, step, call), annotation)
-            self._run.run(
-                self.log.flush(write := self.log.append(name, text, elapsed_ms(started_at)))
-            )
-        except Exception as error:
-            return self._failure_of(step, error)
-        return write
-
-    async def _aexecute(self, step: Step, call: Callable[[], Any], annotation: Any) -> Write | F:
-        name, started_at = step.name, time.monotonic()
-        try:
-            text = step_json(name, await call_async(self._run, step, call), annotation)
-            await self._flush(write := self.log.append(name, text, elapsed_ms(started_at)))
+            if mode is Mode.BLOCKING:
+                value = call_blocking(self._run, step, call)
+            else:
+                value = await call_async(self._run, step, call)
+            text = step_json(step.name, value, annotation)
+            write = self.log.append(step.name, text, elapsed_ms(started_at))
+            await mode.call(self._run, self.log.flush(write))
         except Exception as error:
             return self._failure_of(step, error)
         return write
@@ -305,9 +275,6 @@ class Steps(ABC, Generic[F]):
             if task.cancel():
                 await asyncio.wait([task])
 
-    async def _flush(self, write: Write) -> int:
-        return await self._run.arun(self.log.flush(write))
-
     @contextmanager
     def _scope(self, name: str, call: Call | None) -> Iterator[Scope]:
         """Encloses the function of a step. Its tasks and timers are not the handler's."""
@@ -335,34 +302,24 @@ class Steps(ABC, Generic[F]):
                 self._run.open_steps.discard(scope)
                 step_scope.reset(token)
 
-    def _try(
-        self, step: Step, function: Callable[[], Any], annotation: Any, call: Call | None
-    ) -> Write | F:
-        """Calls the function once, and commits its result."""
-        with self._scope(step.name, call):
-            while self._run.has_overdue_call(step.name):
-                time.sleep(DRAIN_SECONDS)
-                self._run.check()
-            self.prepare()
-            self._stop_if_draining(call)
-            return self._execute(step, function, annotation)
-
-    async def _atry(
+    async def _try(
         self,
         step: Step,
         function: Callable[[], Any],
         annotation: Any,
         call: Call | None,
+        mode: Mode,
         is_shielded: bool,
     ) -> Write | F:
+        """Calls the function once, and commits its result."""
         with self._scope(step.name, call) as scope:
             while self._run.has_overdue_call(step.name):
-                await asyncio.sleep(DRAIN_SECONDS)
+                await mode.sleep(DRAIN_SECONDS)
                 self._run.check()
-            await self.aprepare()
+            await self.prepare(mode)
             self._stop_if_draining(call)
-            execution = self._aexecute(step, function, annotation)
-            if is_shielded and call is not None and not call.is_alone:
+            execution = self._execute(step, function, annotation, mode)
+            if is_shielded and mode is Mode.ASYNC and call is not None and not call.is_alone:
                 return await self._shield_from_sibling_errors(execution, scope)
             return await execution
 

@@ -24,6 +24,7 @@ from typing import Any
 from ..gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING, Suspension
 from ..gen.steps_pb2 import Step as StoredStep
 from .idleness import Idleness
+from .mode import Mode
 from .replay.branches import Timer
 from .replay.sequencer import Replay
 from .replay.turns import POLL_SECONDS, call_when_idle
@@ -74,8 +75,10 @@ class Suspender:
         """The handler has made a call or received an outcome."""
         self._idle_since = time.monotonic()
 
-    async def park(self, wait: OpenWait) -> Any:
+    async def park(self, wait: OpenWait, mode: Mode) -> Any:
         """Returns the wait's outcome if it ends during this run."""
+        if mode is Mode.BLOCKING:
+            return self._park_blocking(wait)
         run = self._run
         if step_scope.get() is not None:
             run.suspend(wait.suspension)
@@ -92,7 +95,7 @@ class Suspender:
                 del self._waits[parked], run.parked[parked]
                 run.notify_changed()
 
-    def park_blocking(self, wait: OpenWait) -> Any:
+    def _park_blocking(self, wait: OpenWait) -> Any:
         """Other threads cannot be inspected, so only the handler's own thread suspends immediately."""
         run = self._run
         is_handler_thread = threading.current_thread() is run.thread

@@ -33,6 +33,7 @@ from ..round_trip import FOR_ANY_READER, encode_as
 from ..steps.current_task import CurrentTask, ObservedTask, running, sanitize_text
 from ..steps.introspection import is_sdk_frame
 from ..steps.link import Link
+from ..steps.mode import Mode, block_on
 from ..steps.run import DRAIN_SECONDS, Run
 from ..steps.run_writer import REDIS_FULL, RedisFull
 from ..steps.step_runner import Steps
@@ -271,7 +272,7 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
                 # Otherwise a short timer could beat a stored outcome that is still being read.
                 # The handler's first step or wait reports any error.
                 with suppress(TaskmeshError):
-                    await link.steps.aload()
+                    await link.steps.load(Mode.ASYNC)
             return result_of(task, await link.acall(partial(task._acall, current)), run.assigned)
     finally:
         try:
@@ -301,7 +302,7 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
             if run.assigned.resumed:
                 # As for a coroutine: the function may race steps in its own loop or threads.
                 with suppress(TaskmeshError):
-                    link.steps.load()
+                    block_on(link.steps.load(Mode.BLOCKING))
                 run.check()
             return result_of(task, link.call(partial(task._call, current)), run.assigned)
     finally:

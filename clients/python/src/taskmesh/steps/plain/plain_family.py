@@ -26,6 +26,7 @@ from ...task_info import ChildCounts, status_of
 from ...transport.connection import Connection
 from ...values import json_of, restore
 from ..family import TIMESTAMP_LENGTH, Children, Family, ResultTypes, TaskResult, child_id
+from ..mode import Mode
 from ..replay.branches import Branch, Call, digest
 from ..run import Run, Scope, current_branch, step_scope
 from ..step_log import RESERVED_PREFIX, RETHROWN_PREFIX, Stored
@@ -179,30 +180,17 @@ class PlainFamily(Family[SubmissionSite]):
         prefix = "" if scope.step is None else f"step {json_of(scope.step)} "
         return f"{prefix}input {content} #{count}", not prefix and not task.unique_key
 
-    def wait(self, descendants: bool) -> Children:
+    async def wait(self, descendants: bool, mode: Mode) -> Children:
         steps = self._steps
-        steps.load()
+        await steps.load(mode)
         with self._waiting(descendants) as (wait, call):
             rank = self._rank_of(wait)
             if rank is None:
-                steps.replay.start(call)
-            steps.prepare()
-            children = self._run.run(self._check_finished(wait))
-            children = children or steps.suspender.park_blocking(self._open_wait(wait))
-            steps.replay.deliver_blocking(call, rank, None)
-            return cast(Children, children)
-
-    async def await_(self, descendants: bool) -> Children:
-        steps = self._steps
-        await steps.aload()
-        with self._waiting(descendants) as (wait, call):
-            rank = self._rank_of(wait)
-            if rank is None:
-                await steps.replay.admit(call)
-            await steps.aprepare()
-            children = await self._run.arun(self._check_finished(wait))
-            children = children or await steps.suspender.park(self._open_wait(wait))
-            await steps.replay.deliver(call, rank)
+                await steps.replay.admit(call, mode)
+            await steps.prepare(mode)
+            children = await mode.call(self._run, self._check_finished(wait))
+            children = children or await steps.suspender.park(self._open_wait(wait), mode)
+            await steps.replay.deliver(call, rank, mode)
             return cast(Children, children)
 
     def _rank_of(self, wait: Wait) -> int | None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 import random
-import time
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import cached_property, partial
 from typing import Any
 
@@ -18,6 +18,7 @@ from ...gen.steps_pb2 import (
     StepKind,
 )
 from ...values import annotation_of
+from ..mode import Mode
 from ..replay.branches import Call, branch_scope
 from ..replay.step_failures import Failure, StepFailures
 from ..replay.turns import Turn
@@ -66,94 +67,57 @@ class PlainSteps(Steps[Failure]):
         #: The stored steps whose children this run has taken over.
         self.newly_renamed: set[str] = set()
 
-    def _run_with_retries(self, step: Step, call: Callable[[], Any]) -> Any:
-        _validate_options(step)
-        annotation, attempt = annotation_of(call, "return"), 1
-        is_nested = step_scope.get() is not None
-        if not is_nested and (sticky := self._sticky_error(step.name)):
-            with self._run.working():
-                time.sleep(self._count_repeat(sticky))
-            raise self._last_error(step, sticky)
-        while isinstance(outcome := self._attempt(step, call, annotation), Failure):
-            delay_ms = retry_delay_ms(step, attempt, outcome.error, random.random())
-            if delay_ms is None or (not is_nested and self._sticky_error(step.name)):
-                raise self._last_error(step, outcome)
-            name, delay_ms = self._backoff(step, outcome, delay_ms)
-            if name:
-                self._wait(STEP_KIND_SLEEP, name, delay_ms)
-            else:
-                with self._run.working():
-                    self.prepare()
-                    time.sleep(delay_ms / 1000)
-            attempt += 1
-        return step_result(step.name, outcome.step.value, annotation)
-
-    async def _arun_with_retries(self, step: Step, call: Callable[[], Any]) -> Any:
+    async def _run_with_retries(self, step: Step, call: Callable[[], Any], mode: Mode) -> Any:
         _validate_options(step)
         annotation, attempt = annotation_of(call, "return"), 1
         is_nested = step_scope.get() is not None
         if not is_nested and (sticky := self._sticky_error(step.name)):
             with self._run.working(), branch_scope(None):
-                await asyncio.sleep(self._count_repeat(sticky))
+                await mode.sleep(self._count_repeat(sticky))
             raise self._last_error(step, sticky)
-        while isinstance(outcome := await self._aattempt(step, call, annotation), Failure):
+        while isinstance(outcome := await self._attempt(step, call, annotation, mode), Failure):
             delay_ms = retry_delay_ms(step, attempt, outcome.error, random.random())
             if delay_ms is None or (not is_nested and self._sticky_error(step.name)):
                 raise self._last_error(step, outcome)
             name, delay_ms = self._backoff(step, outcome, delay_ms)
             if name:
-                await self._await(STEP_KIND_SLEEP, name, delay_ms)
+                await self._await(STEP_KIND_SLEEP, name, delay_ms, mode)
             else:
                 with self._run.working(), branch_scope(None):
-                    await self.aprepare()
-                    await asyncio.sleep(delay_ms / 1000)
+                    await self.prepare(mode)
+                    await mode.sleep(delay_ms / 1000)
             attempt += 1
         return step_result(step.name, outcome.step.value, annotation)
 
-    def _attempt(self, step: Step, function: Callable[[], Any], annotation: Any) -> Outcome:
+    async def _attempt(
+        self, step: Step, function: Callable[[], Any], annotation: Any, mode: Mode
+    ) -> Outcome:
         name = step.name
-        self.load()
-        with self._run.working(), self._step_call(self._claim(STEP_KIND_RUN, name)) as call:
+        await self.load(mode)
+        working = self._run.working() if mode is Mode.BLOCKING else nullcontext()
+        with working, self._step_call(self._claim(STEP_KIND_RUN, name)) as call:
             outcome: Outcome | None = self._replay(name)
             while call and isinstance(outcome, Failure) and outcome.stored.get("later"):
-                is_ready = partial(self.failures.is_independent, outcome)
-                self.replay.turns.block_until(is_ready, THREAD_ERROR_HOLD_SECONDS)
+                await self._withhold(outcome, mode)
                 if not self._void_if_independent(outcome, call):
                     break
                 outcome = self._replay(name)
             if outcome is None:
                 self._notice_rerun(name)
                 if call:
-                    self.replay.start(call)
-                outcome = self._try(step, function, annotation, call)
-            if call:
-                stored = outcome if isinstance(outcome, Stored) else None
-                self.replay.deliver_blocking(call, _rank_of(outcome), stored)
-            return self._notify_received(outcome, call)
-
-    async def _aattempt(self, step: Step, function: Callable[[], Any], annotation: Any) -> Outcome:
-        name = step.name
-        await self.aload()
-        with self._step_call(self._claim(STEP_KIND_RUN, name)) as call:
-            outcome: Outcome | None = self._replay(name)
-            while call and isinstance(outcome, Failure) and outcome.stored.get("later"):
-                await self._withhold(outcome)
-                if not self._void_if_independent(outcome, call):
-                    break
-                outcome = self._replay(name)
-            if outcome is None:
-                self._notice_rerun(name)
-                if call:
-                    await self.replay.admit(call)
+                    await self.replay.admit(call, mode)
                 has_options = step.timeout is not None or step.max_attempts is not None
-                outcome = await self._atry(step, function, annotation, call, has_options)
+                outcome = await self._try(step, function, annotation, call, mode, has_options)
             if call:
-                await self.replay.deliver(call, _rank_of(outcome))
+                await self.replay.deliver(call, _rank_of(outcome), mode, outcome)
             return self._notify_received(outcome, call)
 
-    async def _withhold(self, failure: Failure) -> None:
+    async def _withhold(self, failure: Failure, mode: Mode) -> None:
         """Lets the handler get as far as it can without the error."""
         failures, root = self.failures, self._run.branches.root
+        if mode is Mode.BLOCKING:
+            is_ready = partial(failures.is_independent, failure)
+            return self.replay.turns.block_until(is_ready, THREAD_ERROR_HOLD_SECONDS)
         turn = Turn(
             failure.position or 0,
             bool,

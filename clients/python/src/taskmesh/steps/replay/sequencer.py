@@ -20,6 +20,7 @@ from typing import Protocol
 from ...errors import sources_of
 from ...gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING
 from ..idleness import is_blocked
+from ..mode import Mode
 from ..run import Run, current_branch
 from ..step_log import END_OF_REPLAY, RESERVED_PREFIX, StepLog, Stored
 from .branches import Branch, Call, Timer, digest
@@ -112,26 +113,28 @@ class Replay:
                 for branch in call.branch.lineage():
                     del branch.open_calls[call]
 
-    async def admit(self, call: Call) -> None:
+    async def admit(self, call: Call, mode: Mode) -> None:
         """Starts a call after the stored outcomes, which may cancel it as they did before."""
-        if self._run.assigned.resumed and not self.is_alone:
+        if mode is Mode.ASYNC and self._run.assigned.resumed and not self.is_alone:
             await self.turns.wait(self._turn(call, END_OF_REPLAY, bool))
-        self.start(call)
-
-    def start(self, call: Call) -> None:
         with self._run.lock:
             if not call.is_alone:
                 self.record.add(f"+{call.key}")
             self.record.store()
 
-    async def deliver(self, call: Call, rank: float | None) -> None:
+    async def deliver(
+        self, call: Call, rank: float | None, mode: Mode, outcome: object = None
+    ) -> None:
         """:param rank: applies if the record lacks the call. None for an outcome of this run"""
+        if mode is Mode.BLOCKING:
+            stored = outcome if isinstance(outcome, Stored) else None
+            return self._deliver_blocking(call, rank, stored)
         if self.is_alone:
             return self._on_delivered(call, rank)
         deliver = partial(self._on_delivered, call, rank)
         await self.turns.wait(self._turn(call, self._rank(call, rank), deliver))
 
-    def deliver_blocking(self, call: Call, rank: float | None, stored: Stored | None) -> None:
+    def _deliver_blocking(self, call: Call, rank: float | None, stored: Stored | None) -> None:
         """The timers of threads are invisible, so a call that may have lost to one is held while
         the handler's thread can continue without it, but no longer than the call took."""
         run, ranks, lost = self._run, self.record.ranks, f"-{call.key}"

@@ -15,11 +15,12 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
 from dataclasses import replace
-from typing import Any
+from typing import Any, TypeVar
 
 from ...errors import TimedOutError
 from ...gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING
 from ...gen.task_pb2 import Task
+from ..mode import Mode
 from ..run import Run, Scope, step_scope
 from ..step_log import RESERVED_PREFIX
 from ..step_options import MAX_WAIT_MS
@@ -27,6 +28,8 @@ from ..suspender import OpenWait, ReadSteps
 from .child_waits import FINISHED
 from .invocations import child_suspension
 from .workflow_steps import LIMIT_PREFIX, WorkflowSteps
+
+T = TypeVar("T")
 
 logger = logging.getLogger("taskmesh")
 
@@ -53,28 +56,22 @@ class HandleWait:
         self._key = next(key for key in keys if not self._log.has_marker(TIMED_OUT_PREFIX + key))
         self._limit = self._log.find(LIMIT_PREFIX + self._key, STEP_KIND_SLEEP)
 
-    def run(self, poll: Poll) -> Task:
+    async def run(self, poll: Poll, mode: Mode) -> Task:
         steps, background = self._steps, self._run.connection.background
+
+        async def in_background(work: Coroutine[Any, Any, T]) -> T:
+            return background.run(work) if mode is Mode.BLOCKING else await background.arun(work)
+
         if scope := step_scope.get():
-            return background.run(self._wait_in_step(poll, scope))
-        if child := background.run(self._wait_in_slot(poll)):
+            return await in_background(self._wait_in_step(poll, scope))
+        if child := await in_background(self._wait_in_slot(poll)):
             return child
+        await steps.load(mode)
         if not self._is_overdue():
             if steps.rollback:
-                steps.rollback.hold()
-            steps.suspender.park_blocking(self._open())
-        return background.run(self._outcome(poll))
-
-    async def arun(self, poll: Poll) -> Task:
-        steps, background = self._steps, self._run.connection.background
-        if scope := step_scope.get():
-            return await background.arun(self._wait_in_step(poll, scope))
-        if child := await background.arun(self._wait_in_slot(poll)):
-            return child
-        await steps.aload()
-        if not self._is_overdue():
-            await (steps.rollback.ahold() if steps.rollback else steps.suspender.park(self._open()))
-        return await background.arun(self._outcome(poll))
+                await steps.rollback.hold(mode)
+            await steps.suspender.park(self._open(), mode)
+        return await in_background(self._outcome(poll))
 
     def _is_overdue(self) -> bool:
         if rollback := self._steps.rollback:

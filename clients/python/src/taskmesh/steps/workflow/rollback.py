@@ -20,6 +20,7 @@ from typing import Any, NoReturn
 
 from ...gen.steps_pb2 import Suspension
 from ..idleness import Idleness, awaits_lock, frames_of
+from ..mode import Mode, block_on
 from ..replay.branches import branch_scope, digest, spawn_scope
 from ..replay.sequencer import Replay
 from ..run import DRAIN_SECONDS, Interrupted, Run
@@ -102,7 +103,7 @@ class Rollback:
             if self._supervisor:
                 self._supervisor.cancel()
 
-    def hold(self) -> NoReturn:
+    def hold_blocking(self) -> NoReturn:
         run = self._run
         if not asyncio._get_running_loop():
             is_alone = self._replay.is_alone and not run.scope.jobs
@@ -114,7 +115,9 @@ class Rollback:
         self._is_released = True
         raise Interrupted(REASON)
 
-    async def ahold(self) -> NoReturn:
+    async def hold(self, mode: Mode) -> NoReturn:
+        if mode is Mode.BLOCKING:
+            self.hold_blocking()
         if not self._is_released:
             self._supervise()
             self._held.add(held := asyncio.get_running_loop().create_future())
@@ -143,7 +146,7 @@ class Rollback:
         finally:
             self._postponed -= 1
         if earlier and earlier == len(self.undos.missing) and not self._replay.is_alone:
-            await self.ahold()
+            await self.hold(Mode.ASYNC)
 
     def _on_error(self, error: BaseException) -> None:
         if isinstance(error, Exception) and not self._is_released and self._is_retryable(error):
@@ -212,7 +215,8 @@ class Rollback:
             self._require_collected()
             try:
                 clients = clients_of(self.undos.functions) if self._plan is Plan.PAUSE else {}
-                self.undos.run(any(has_method(one, "rollback") for one in clients.values()))
+                is_thread_bound = any(has_method(one, "rollback") for one in clients.values())
+                block_on(self.undos.run(Mode.BLOCKING, may_use_thread=not is_thread_bound))
             except Exception as error:
                 self._run.abort(error)
 
@@ -238,7 +242,9 @@ class Rollback:
                     return  # The handler closes its own loop, and `run` continues.
             needs_loop = any(has_method(one, "aclose", "__aexit__") for one in clients.values())
             needs_loop &= not self._limit.has_expired_before
-            undoing = asyncio.create_task(self.undos.arun(plan is Plan.WATCH and not needs_loop))
+            undoing = asyncio.create_task(
+                self.undos.run(Mode.ASYNC, plan is Plan.WATCH and not needs_loop)
+            )
             while not (await asyncio.wait([undoing], timeout=POLL_SECONDS))[0]:
                 may_wait = plan is Plan.WATCH or awaits_lock(self._scopes.latest_branch)
                 if may_wait and self._held and self._is_stalled():

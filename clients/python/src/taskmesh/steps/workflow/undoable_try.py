@@ -34,12 +34,12 @@ class UndoableTry:
         #: Empty if the function has not started or has failed, and None while that is unknown.
         self._results: list[Any] | None = []
 
-    def run(self, execute: Callable[[Callable[[], Any]], T]) -> T:
+    async def run_blocking(self, execute: Callable[[Callable[[], Any]], Awaitable[T]]) -> T:
         """:param execute: calls the function that it is given, and commits the outcome"""
         with self._run.protecting():
             self._id = self._announce()
             try:
-                return execute(self._call)
+                return await execute(self._call)
             except BaseException:
                 self._run.connection.background.run(self._send(self._late_event()))
                 raise

@@ -6,20 +6,19 @@ import asyncio
 import inspect
 import math
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any, NoReturn, Protocol
 
 from ...errors import UndoFailedError, message_of
 from ...gen.steps_pb2 import STEP_KIND_EVENT, STEP_STATUS_WAITING, Suspension
 from ...task_info import seconds_of
+from ..mode import Mode
 from ..run import UNDOABLE_GRACE_SECONDS, Run
 from ..step_function import awaited
 from ..step_log import RESERVED_PREFIX, StepLog
 from ..step_options import Step
-from ..step_values import step_result
-from .tries import Tries
 from .undo_record import CONTINUED_PREFIX, LATE_PREFIX, UndoRecord, undo_name
 
 #: A run has found this interrupted try. An operator accepts it by retrying the task afterwards.
@@ -35,11 +34,11 @@ LAST_ATTEMPT_SHARE = 0.85
 
 class StepRunner(Protocol):
     log: StepLog
-    tries: Tries
 
     def on_rolled_back(self) -> None: ...
-    def run_undo(self, step: Step, function: Callable[[], Any]) -> None: ...
-    async def arun_undo(self, step: Step, function: Callable[[], Any]) -> None: ...
+    async def run_undo(
+        self, step: Step, function: Callable[[], Any], mode: Mode
+    ) -> Exception | None: ...
 
 
 class Undos:
@@ -47,8 +46,8 @@ class Undos:
         self._run, self._steps, self._log, self._record = run, steps, steps.log, record
         #: The steps that the replay has yet to reach.
         self.missing = record.outstanding()
-        #: Each step with the annotation of its result, by name.
-        self._collected: dict[str, tuple[Step, Any]] = {}
+        #: Each step with the function that restores its result, by name.
+        self._collected: dict[str, tuple[Step, Callable[[str], Any]]] = {}
         self._problems: list[str] = []
         self._first_try_at = math.inf
         #: What has kept the replay from the missing steps, if that is known.
@@ -56,10 +55,10 @@ class Undos:
         #: The step that is being undone, and since when.
         self.current: tuple[Step, float] | None = None
 
-    def collect(self, step: Step, annotation: Any) -> None:
+    def collect(self, step: Step, restore: Callable[[str], Any]) -> None:
         has_result = step.name in self.missing or self._log.has(step.name)
         if step.undo and has_result and not self._record.is_undone(step.name):
-            self._collected[step.name] = step, annotation
+            self._collected[step.name] = step, restore
         self.missing.discard(step.name)
 
     @property
@@ -98,25 +97,20 @@ class Undos:
         limit_ms = self._run.assigned.timeout_ms * TIMEOUT_SHARE_PER_RUN or math.inf
         return self._run.is_draining() or used_ms > limit_ms
 
-    def run(self, is_thread_bound: bool) -> NoReturn:
-        """:param is_thread_bound: whether to add no timeout, which would require another thread"""
-        for name, step, call in self._in_order():
-            with self._undoing(name):
-                self._steps.run_undo(
-                    step if is_thread_bound else self._limited(step), blocking(call)
-                )
-        self._run.run(self._log.require_markers())
-        self._finish()
-
-    async def arun(self, in_thread: bool) -> NoReturn:
-        """:param in_thread: whether a blocking undo must leave the event loop free"""
-        for name, step, call in self._in_order():
-            with self._undoing(name):
-                is_async = inspect.iscoroutinefunction(self._collected[name][0].undo)
-                await self._steps.arun_undo(
-                    self._limited(step), _without_result(call, in_thread and not is_async)
-                )
-        await self._run.arun(self._log.require_markers())
+    async def run(self, mode: Mode, may_use_thread: bool) -> NoReturn:
+        """:param may_use_thread: for a blocking undo's timeout, or to keep the event loop free"""
+        for name, text in reversed(self._results().items()):
+            step, restore = self._collected[name]
+            self.current = step, time.monotonic()
+            function = undo_function(step, partial(restore, text), mode, may_use_thread)
+            undo = replace(step, name=undo_name(name), undo=None)
+            if mode is Mode.ASYNC or may_use_thread:
+                undo = self._limited(undo)
+            if (error := await self._steps.run_undo(undo, function, mode)) is None:
+                self._log.append_marker(self._record.undone_marker(name))
+            else:
+                self._problems.append(f"the undo of step {name!r} failed ({message_of(error)})")
+        await mode.call(self._run, self._log.require_markers())
         self._finish()
 
     def _limited(self, step: Step) -> Step:
@@ -129,7 +123,7 @@ class Undos:
         )
         return replace(step, timeout=min(seconds, seconds_of(step.timeout or seconds)))
 
-    def _in_order(self) -> Iterator[tuple[str, Step, Callable[[], Any]]]:
+    def _results(self) -> dict[str, str]:
         log, results = self._log, {}
         for name in sorted(self._collected, key=log.position_of):
             if stored := log.find(name):
@@ -137,25 +131,7 @@ class Undos:
         for name in sorted(self._collected.keys() - results.keys()):
             results[name] = self._record.late_result(name) or ""
             log.append_marker(name, results[name])
-        for name, text in reversed(results.items()):
-            step, annotation = self._collected[name]
-            yield (
-                name,
-                replace(step, name=undo_name(name), undo=None),
-                _bound(step, text, annotation),
-            )
-
-    @contextmanager
-    def _undoing(self, name: str) -> Iterator[None]:
-        self.current = self._collected[name][0], time.monotonic()
-        try:
-            yield
-        except Exception as error:
-            if not self._steps.tries.raised_as(error):
-                raise
-            self._problems.append(f"the undo of step {name!r} failed ({message_of(error)})")
-        else:
-            self._log.append_marker(self._record.undone_marker(name))
+        return results
 
     def _finish(self) -> NoReturn:
         run, problems = self._run, self._problems
@@ -181,25 +157,23 @@ class Undos:
         run.abort(UndoFailedError(f"{'; '.join(problems)}. {remedy}"))
 
 
-def blocking(call: Callable[[], Any]) -> Callable[[], None]:
+def undo_function(
+    step: Step, result: Callable[[], Any], mode: Mode, in_thread: bool = False
+) -> Callable[[], Any]:
     """Nothing reads the result of an undo, so it need not be storable."""
 
+    def call() -> Any:
+        return step.undo and step.undo(result())
+
     def undo() -> None:
-        if inspect.isawaitable(result := call()):
-            asyncio.run(awaited(result))
+        if inspect.isawaitable(returned := call()):
+            asyncio.run(awaited(returned))
 
-    return undo
+    async def aundo() -> None:
+        needs_thread = in_thread and not inspect.iscoroutinefunction(step.undo)
+        await awaited(await asyncio.to_thread(call) if needs_thread else call())
 
-
-def _without_result(call: Callable[[], Any], in_thread: bool) -> Callable[[], Any]:
-    async def undo() -> None:
-        await awaited(await asyncio.to_thread(call) if in_thread else call())
-
-    return undo
-
-
-def _bound(step: Step, text: str, annotation: Any) -> Callable[[], Any]:
-    return lambda: step.undo and step.undo(step_result(step.name, text, annotation))
+    return undo if mode is Mode.BLOCKING else aundo
 
 
 def _has_unassigned_variable(function: object) -> bool:

@@ -16,6 +16,7 @@ from ...listing import Listing, Page
 from ...transport.connection import Connection
 from ...values import json_of
 from ..family import Children, Family, ResultTypes, TaskResult, child_id
+from ..mode import Mode
 from ..replay.branches import Call
 from ..run import Interrupted, Run, Scope, step_scope
 from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, try_id
@@ -115,7 +116,7 @@ class WorkflowFamily(Family[Site]):
             if self._steps.rollback is None:
                 self._steps.before_effect(call)
             elif not asyncio._get_running_loop():
-                self._steps.rollback.hold()
+                self._steps.rollback.hold_blocking()
         return Site(task.id, key, scope, call, confirmed, caller, placeholder)
 
     def _is_replaced(self, type: str, identity: str) -> bool:
@@ -163,73 +164,44 @@ class WorkflowFamily(Family[Site]):
     async def admit(self, sites: Sequence[Site]) -> None:
         if (call := sites[0].call) and _rank_of(sites) is None:
             if self._steps.rollback:
-                await self._steps.rollback.ahold()
-            await self._steps.replay.admit(call)
+                await self._steps.rollback.hold(Mode.ASYNC)
+            await self._steps.replay.admit(call, Mode.ASYNC)
 
     async def deliver(self, sites: Sequence[Site]) -> None:
         if call := sites[0].call:
-            await self._steps.replay.deliver(call, _rank_of(sites))
+            await self._steps.replay.deliver(call, _rank_of(sites), Mode.ASYNC)
 
-    def wait(self, descendants: bool) -> Children:
+    async def wait(self, descendants: bool, mode: Mode) -> Children:
         steps = self._steps
+        await steps.load(mode)
         wait, tally, rank = self._next_wait(descendants)
         if tally is None and (placeholder := steps.skipped(wait.label)) is not None:
             return cast(Children, placeholder)
         with steps.call(wait.label) as call:
             if tally is None:
-                steps.start(call)
+                await steps.admit(call, mode)
                 wait.mark_start()
-                steps.prepare()
-                tally = self._run.run(wait.check()) or steps.suspender.park_blocking(_open(wait))
-            steps.replay.deliver_blocking(call, rank, None)
+                await steps.prepare(mode)
+                tally = await mode.call(self._run, wait.check())
+                tally = tally or await steps.suspender.park(_open(wait), mode)
+            await steps.replay.deliver(call, rank, mode)
             return self._children_of(wait, tally)
 
-    async def await_(self, descendants: bool) -> Children:
-        steps = self._steps
-        await steps.aload()
-        wait, tally, rank = self._next_wait(descendants)
-        if tally is None and (placeholder := steps.skipped(wait.label)) is not None:
-            return cast(Children, placeholder)
-        with steps.call(wait.label) as call:
-            if tally is None:
-                await steps.admit(call)
-                wait.mark_start()
-                await steps.aprepare()
-                tally = await self._run.arun(wait.check()) or await steps.suspender.park(
-                    _open(wait)
-                )
-            await steps.replay.deliver(call, rank)
-            return self._children_of(wait, tally)
-
-    def result(self, type: str, id: str) -> Any:
+    async def result(self, type: str, id: str, mode: Mode) -> Any:
         """Waits for one child, and stores its outcome as a step."""
         steps, name = self._steps, self._step_name(type, id)
-        if (placeholder := steps.skipped_step(name, submission_label(type, id))) is not None:
-            return placeholder
-        with steps.call(step_label(name)) as call:
-            if steps.must_start(outcome := steps.resume(name)):
-                steps.start(call)
-            if isinstance(outcome, NextTry):
-                wait = self._invocations.wait_for(id)
-                child = self._run.run(self._invocations.check(id))
-                child = child or steps.suspender.park_blocking(wait)
-                outcome = self._run.run(self._commit(name, type, child))
-            return self._restored(type, id, steps.deliver(outcome, call))
-
-    async def aresult(self, type: str, id: str) -> Any:
-        steps, name = self._steps, self._step_name(type, id)
-        await steps.aload()
+        await steps.load(mode)
         if (placeholder := steps.skipped_step(name, submission_label(type, id))) is not None:
             return placeholder
         with steps.call(step_label(name)) as call:
             if steps.must_start(outcome := steps.resume(name)):
                 wait = self._invocations.wait_for(id)
-                await steps.admit(call)
+                await steps.admit(call, mode)
             if isinstance(outcome, NextTry):
-                child = await self._run.arun(self._invocations.check(id))
-                child = child or await steps.suspender.park(wait)
-                outcome = await self._run.arun(self._commit(name, type, child))
-            return self._restored(type, id, await steps.adeliver(outcome, call))
+                child = await mode.call(self._run, self._invocations.check(id))
+                child = child or await steps.suspender.park(wait, mode)
+                outcome = await mode.call(self._run, self._commit(name, type, child))
+            return self._restored(type, id, await steps.deliver(outcome, call, mode))
 
     def handle_wait(self, id: str, seconds: float | None) -> HandleWait | None:
         """None unless the task is a child of this run."""

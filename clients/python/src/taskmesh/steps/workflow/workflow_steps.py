@@ -7,7 +7,6 @@ import logging
 import math
 import shlex
 import sys
-import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from functools import partial
@@ -24,6 +23,7 @@ from ...gen.steps_pb2 import (
 )
 from ...gen.steps_pb2 import Step as StoredStep
 from ...values import annotation_of
+from ..mode import Mode
 from ..replay.branches import Call, branch_scope, digest
 from ..replay.turns import Turn
 from ..run import Interrupted, Run, step_scope
@@ -111,16 +111,10 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         with self._run.lock:
             return self._patches.decide(self.scopes.names, name)
 
-    def start(self, call: Call) -> None:
+    async def admit(self, call: Call, mode: Mode) -> None:
         if self.rollback:
-            self.rollback.hold()
-        self.before_effect(call)
-        self.replay.start(call)
-
-    async def admit(self, call: Call) -> None:
-        if self.rollback:
-            await self.rollback.ahold()
-        await self.replay.admit(call)
+            await self.rollback.hold(mode)
+        await self.replay.admit(call, mode)
         self.before_effect(call)
 
     def before_effect(self, call: Call) -> None:
@@ -140,40 +134,25 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             if self._path.has_only_uncompensated_errors():
                 self.log.append_json(RERUN_PREFIX, None)
 
-    def run_undo(self, step: Step, function: Callable[[], Any]) -> None:
-        outcome = self._retry(step, function, None, self.resume(step.name))
-        if isinstance(outcome, FinalError):
-            raise outcome.error
+    async def run_undo(
+        self, step: Step, function: Callable[[], Any], mode: Mode
+    ) -> Exception | None:
+        outcome = await self._retry(step, function, None, self.resume(step.name), mode)
+        return outcome.error if isinstance(outcome, FinalError) else None
 
-    async def arun_undo(self, step: Step, function: Callable[[], Any]) -> None:
-        outcome = await self._aretry(step, function, None, self.resume(step.name))
-        if isinstance(outcome, FinalError):
-            raise outcome.error
-
-    def _run_with_retries(self, step: Step, function: Callable[[], Any]) -> Any:
+    async def _run_with_retries(self, step: Step, function: Callable[[], Any], mode: Mode) -> Any:
+        await self.load(mode)
         step, annotation = self._named(step, function), annotation_of(function, "return")
         if (placeholder := self.skipped_step(step.name)) is not None:
             return placeholder
         with self._step_call(step.name) as call:
             outcome = self.resume(step.name)
-            if call and self.must_start(outcome):
-                self.start(call)
-            outcome = self._retry(step, function, call, outcome)
-            return step_result(step.name, self.deliver(outcome, call), annotation)
-
-    async def _arun_with_retries(self, step: Step, function: Callable[[], Any]) -> Any:
-        await self.aload()
-        step, annotation = self._named(step, function), annotation_of(function, "return")
-        if (placeholder := self.skipped_step(step.name)) is not None:
-            return placeholder
-        with self._step_call(step.name) as call:
-            outcome = self.resume(step.name)
-            if call is None:
+            if call is None and mode is Mode.ASYNC:
                 await self._await_nested_turn(outcome)
-            elif self.must_start(outcome):
-                await self.admit(call)
-            outcome = await self._aretry(step, function, call, outcome)
-            return step_result(step.name, await self.adeliver(outcome, call), annotation)
+            elif call and self.must_start(outcome):
+                await self.admit(call, mode)
+            outcome = await self._retry(step, function, call, outcome, mode)
+            return step_result(step.name, await self.deliver(outcome, call, mode), annotation)
 
     def _named(self, step: Step, function: Callable[[], Any]) -> Step:
         """Returns the step under its stored name, and registers its undo."""
@@ -196,7 +175,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             if is_nested:
                 self._on_call(step_label(name))
             elif self.rollback:
-                self.rollback.undos.collect(step, annotation_of(function, "return"))
+                restore = partial(step_result, name, annotation=annotation_of(function, "return"))
+                self.rollback.undos.collect(step, restore)
             return step
 
     def skipped(self, label: str) -> Any:
@@ -223,22 +203,15 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 return None
             return self.skipped(label or step_label(name))
 
-    def _skipped_wait(self, kind: StepKind, name: str) -> StoredStep | None:
-        if self.rollback is None or name.startswith(RESERVED_PREFIX):
-            return None
-        if (stored := self.log.find(name, kind)) and self._finished_wait(stored):
-            return None
-        return cast(StoredStep | None, self.skipped(wait_label(kind, name)))
-
-    def _wait(self, kind: StepKind, name: str, duration_ms: int | None) -> StoredStep:
-        if (placeholder := self._skipped_wait(kind, name)) is not None:
-            return placeholder
-        return super()._wait(kind, name, duration_ms)
-
-    async def _await(self, kind: StepKind, name: str, duration_ms: int | None) -> StoredStep:
-        if (placeholder := self._skipped_wait(kind, name)) is not None:
-            return placeholder
-        return await super()._await(kind, name, duration_ms)
+    async def _await(
+        self, kind: StepKind, name: str, duration_ms: int | None, mode: Mode
+    ) -> StoredStep:
+        """Records identify the tasks of `_await_with_limit` by the name of this method."""
+        if self.rollback and not name.startswith(RESERVED_PREFIX):
+            is_over = (stored := self.log.find(name, kind)) and self._finished_wait(stored)
+            if not is_over and (placeholder := self.skipped(wait_label(kind, name))) is not None:
+                return cast(StoredStep, placeholder)
+        return await super()._await(kind, name, duration_ms, mode)
 
     def must_start(self, outcome: Outcome | NextTry) -> bool:
         """A rollback also holds the calls whose outcomes cannot lead to another undo."""
@@ -247,50 +220,36 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         is_last = isinstance(outcome, FinalError) and not self.tries.is_handled(outcome.id)
         return is_last or self.rollback.undos.are_ready
 
-    def _retry(
-        self, step: Step, function: Callable[[], Any], call: Call | None, outcome: Outcome | NextTry
-    ) -> Outcome:
-        def execute(body: Callable[[], Any]) -> Outcome | NextTry:
-            tried = self._try(step, partial(self.scopes.call, body), annotation, call)
-            if not isinstance(tried, Write):
-                self.prepare()
-            return tried
-
-        while isinstance(outcome, NextTry):
-            annotation = annotation_of(function, "return")
-            if outcome.sleep:
-                self.suspender.park_blocking(self._backoff_wait(outcome))
-            with self._run.working():
-                if outcome.delay_ms and not outcome.sleep:
-                    time.sleep(outcome.delay_ms / 1000)
-                if step.undo:
-                    outcome = self._undoable_try(step, function, call).run(execute)
-                else:
-                    outcome = execute(function)
-        return outcome
-
-    async def _aretry(
-        self, step: Step, function: Callable[[], Any], call: Call | None, outcome: Outcome | NextTry
+    async def _retry(
+        self,
+        step: Step,
+        function: Callable[[], Any],
+        call: Call | None,
+        outcome: Outcome | NextTry,
+        mode: Mode,
     ) -> Outcome:
         async def execute(body: Callable[[], Any]) -> Outcome | NextTry:
-            body = partial(self.scopes.acall, body)
-            tried = await self._atry(step, body, annotation, call, is_shielded=not step.undo)
+            body = partial(self.scopes.call if mode is Mode.BLOCKING else self.scopes.acall, body)
+            tried = await self._try(step, body, annotation, call, mode, is_shielded=not step.undo)
             if not isinstance(tried, Write):
-                await self.aprepare()
+                await self.prepare(mode)
             return tried
 
         while isinstance(outcome, NextTry):
             annotation = annotation_of(function, "return")
             if outcome.sleep:
-                await self.suspender.park(self._backoff_wait(outcome))
-            elif outcome.delay_ms:
-                with self._run.working(), branch_scope(None):
-                    await asyncio.sleep(outcome.delay_ms / 1000)
-            if step.undo:
-                undoable = self._undoable_try(step, function, call)
-                outcome = await undoable.arun(execute, lambda: self.replay.follows_error)
-            else:
-                outcome = await execute(function)
+                await self.suspender.park(self._backoff_wait(outcome), mode)
+            with self._run.working():
+                if outcome.delay_ms and not outcome.sleep:
+                    with branch_scope(None):
+                        await mode.sleep(outcome.delay_ms / 1000)
+                if not step.undo:
+                    outcome = await execute(function)
+                elif mode is Mode.BLOCKING:
+                    outcome = await self._undoable_try(step, function, call).run_blocking(execute)
+                else:
+                    undoable = self._undoable_try(step, function, call)
+                    outcome = await undoable.arun(execute, lambda: self.replay.follows_error)
         return outcome
 
     def _stop_if_draining(self, call: Call | None) -> None:
@@ -360,21 +319,13 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             self._run.suspend(wait.suspension)  # Only this undo is running.
         return wait
 
-    def deliver(self, outcome: Outcome, call: Call | None) -> str:
+    async def deliver(self, outcome: Outcome, call: Call | None, mode: Mode) -> str:
         """Returns the JSON text of a result, or raises a final error."""
-        if call:
-            stored = outcome if isinstance(outcome, Stored) else None
-            self.replay.deliver_blocking(call, _rank_of(outcome), stored)
-        return self._receive(outcome, call)
-
-    async def adeliver(self, outcome: Outcome, call: Call | None) -> str:
-        if call and self.rollback and isinstance(outcome, FinalError):
+        if call and mode is Mode.ASYNC and self.rollback and isinstance(outcome, FinalError):
             await self.rollback.postpone_error(self.log.position_of(HANDLED_PREFIX + outcome.id))
         if call:
-            await self.replay.deliver(call, _rank_of(outcome))
-        return self._receive(outcome, call)
-
-    def _receive(self, outcome: Outcome, call: Call | None) -> str:
+            rank = None if isinstance(outcome, Write) else outcome.position
+            await self.replay.deliver(call, rank, mode, outcome)
         with self._run.lock:
             if isinstance(outcome, FinalError):
                 self.replay.follows_error |= call is not None
@@ -419,21 +370,23 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 self._path.on_return()
         return result
 
-    async def await_(self, kind: StepKind, name: str, duration_ms: int | None) -> StoredStep:
-        if kind != STEP_KIND_EVENT:
-            return await super().await_(kind, name, duration_ms)
-        await self.aload()
+    async def wait(
+        self, kind: StepKind, name: str, duration_ms: int | None, mode: Mode
+    ) -> StoredStep:
+        if kind != STEP_KIND_EVENT or mode is Mode.BLOCKING:
+            return await super().wait(kind, name, duration_ms, mode)
+        await self.load(mode)
         self._validate(kind, name)
         claim = self._slots.claim(name)
         try:
             if claim.predecessors == 0:
-                step = await self._await(kind, claim.slot, duration_ms)
+                step = await self._await(kind, claim.slot, duration_ms, mode)
                 self._slots.consume(name, claim)
                 return step
             limit = LIMIT_PREFIX + digest(f"{claim.predecessors} {claim.slot}")
             while True:
                 if duration_ms is None:
-                    step = await self._await(kind, claim.slot, None)
+                    step = await self._await(kind, claim.slot, None, mode)
                 else:
                     step = await self._await_with_limit(claim.slot, limit, duration_ms)
                 if step.kind == STEP_KIND_SLEEP:
@@ -449,8 +402,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
 
     async def _await_with_limit(self, slot: str, limit: str, duration_ms: int) -> StoredStep:
         """Returns the event or the sleep, whichever finishes first. A replay keeps the winner."""
-        event = asyncio.create_task(self._await(STEP_KIND_EVENT, slot, None))
-        sleep = asyncio.create_task(self._await(STEP_KIND_SLEEP, limit, duration_ms))
+        event = asyncio.create_task(self._await(STEP_KIND_EVENT, slot, None, Mode.ASYNC))
+        sleep = asyncio.create_task(self._await(STEP_KIND_SLEEP, limit, duration_ms, Mode.ASYNC))
         try:
             await asyncio.wait([event, sleep], return_when=asyncio.FIRST_COMPLETED)
             return (event if event.done() else sleep).result()
@@ -533,8 +486,3 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         with self._run.lock:
             if self._blamed is not None:
                 self.tries.end(self._blamed)
-
-
-def _rank_of(outcome: Outcome) -> int | None:
-    """None for an outcome of this run."""
-    return None if isinstance(outcome, Write) else outcome.position
