@@ -40,6 +40,18 @@ def test_a_workflow_does_not_reach_the_rules_of_plain_handlers() -> None:
     assert [one for one in reached if ".plain" in one or "step_failures" in one] == []
 
 
+def test_the_engine_knows_only_the_interface_of_the_inference() -> None:
+    inference = "taskmesh.steps.inference"
+    users = {
+        module
+        for module, imports in import_graph("").items()
+        for one in imports
+        if one.startswith(inference) and not one.startswith(f"{inference}.interface")
+    }
+
+    assert [one for one in users if not one.startswith(inference)] == ["taskmesh.steps.link"]
+
+
 @pytest.mark.parametrize("package", ["steps", "worker"])
 def test_a_package_holds_only_exports(package: str) -> None:
     _, *imports, exports = ast.parse((ROOT / package / "__init__.py").read_text()).body

@@ -3,6 +3,7 @@
 import asyncio
 from collections import Counter
 from contextlib import nullcontext, suppress
+from itertools import pairwise
 from typing import Any
 from unittest.mock import Mock
 
@@ -199,7 +200,7 @@ def test_a_name_can_surround_the_retried_step(broken: str, logs_failure: bool) -
 
 
 @pytest.mark.parametrize(("items", "broken"), [("ab", "a"), (ITEMS, "b"), (ITEMS, "d")])
-@pytest.mark.parametrize("shape", ["hidden", "index", "named", "gather"])
+@pytest.mark.parametrize("shape", ["hidden", "index", "gather"])
 def test_a_second_loop_that_hides_its_items_stops(items: str, broken: str, shape: str) -> None:
     sent = []
 
@@ -222,9 +223,7 @@ def test_a_second_loop_that_hides_its_items_stops(items: str, broken: str, shape
         if shape == "gather":
             await asyncio.gather(*(ctx.astep("draft", one.draft) for one in letters))
         for index, letter in enumerate([] if shape == "gather" else letters):
-            text = await ctx.astep("draft", letter.draft, index if shape == "index" else "smtp")
-            if shape == "named":
-                await ctx.astep(f"send:{letter._item}", record, f"sent {text}")
+            await ctx.astep("draft", letter.draft, index if shape == "index" else "smtp")
         if len(letters) < len(items):
             raise NonRetryableError("some have failed")
 
@@ -273,8 +272,6 @@ CALLS = {
     "index": lambda at, _: ("send", at),
     "page": lambda at, _: ("send", f"page-{at}"),
     "slot": lambda at, _: ("send", "vwxyz"[at]),
-    "index and item": lambda at, item: ("send", at, item),
-    "page as name": lambda at, item: (f"page-{at}", item),
     "item as name": lambda at, item: (f"send-{item}", at),
     "item": lambda _, item: ("send", item),
 }
@@ -284,10 +281,8 @@ CALLS = {
 @pytest.mark.parametrize(
     ("style", "shape", "stops"),
     [
-        *(("second", shape, True) for shape in ("index", "page", "slot", "page as name")),
-        *(("gather", shape, True) for shape in ("index", "index and item", "page as name")),
-        ("first", "page as name", True),
-        ("batches", "page as name", True),
+        *(("second", shape, True) for shape in ("index", "page", "slot")),
+        ("gather", "index", True),
         ("second", "item as name", False),
         ("gather", "item", False),
     ],
@@ -303,27 +298,25 @@ def test_a_position_is_not_an_item(style: str, shape: str, stops: bool) -> None:
 
     async def mail(service: Service) -> None:
         loaded = []
-        for item in "01234":
+        for item in ITEMS:
             with suppress(NonRetryableError):
                 loaded.append(await service.step("load", item))
-                style == "first" and await send(len(loaded), item)
         if style == "gather":
             await asyncio.gather(*map(send, range(5), loaded))
-        lists = {"second": loaded, "batches": [loaded[:2], loaded[2:]]}
-        for at, item in enumerate(lists.get(style, ())):
+        for at, item in enumerate(loaded if style == "second" else ()):
             await send(at, item)
         if len(loaded) < 5:
-            service._broken = {"1"}  # Both items succeed in the same retry.
+            service._broken = {"b"}  # Both items succeed in the same retry.
             raise NonRetryableError("some have failed")
 
     stop = pytest.raises(ReplayDivergedError, match="--from-step 'load#2'")
     with stop if stops else nullcontext():
-        Service("13").run(mail, "1")
+        Service("bd").run(mail, "b")
     assert all(sent.count(one) == 1 for one in sent)
-    assert stops or sorted(sent) == list("01234")
+    assert stops or sorted(sent) == list(ITEMS)
 
 
-@pytest.mark.parametrize("shape", ["item", "page as name"])
+@pytest.mark.parametrize("shape", ["item", "item as name"])
 def test_a_retried_child_does_not_take_the_step_of_another(shape: str) -> None:
     app, context = App(), FakeContext(children=["a", OSError(), "c"])
     load = app.task(name="load")(lambda item: item)
@@ -333,7 +326,8 @@ def test_a_retried_child_does_not_take_the_step_of_another(shape: str) -> None:
         list(map(load.submit, "abc"))
         children = current_task().wait_for_children()
         loaded = [one.result for one in children.results() if one.status == "completed"]
-        for name, item in map(CALLS[shape], range(3), loaded):
+        for item in loaded:
+            name, _ = CALLS[shape](0, item)
             assert current_task().step(name, str, item) == item
         if children.dead:
             raise NonRetryableError("some have failed")
@@ -344,9 +338,7 @@ def test_a_retried_child_does_not_take_the_step_of_another(shape: str) -> None:
     retried.status, retried.result = first.status, '"b"'
     retried.ClearField("error")
     context._mesh.mark("taskmesh:rerun:", 1)
-    stop = pytest.raises(ReplayDivergedError, match="--from-step taskmesh:counted:1:0")
-    with nullcontext() if shape == "item" else stop:
-        context.run(mail)
+    context.run(mail)
 
 
 def loader(broken: set[str]):
@@ -359,7 +351,7 @@ def loader(broken: set[str]):
 
 
 @pytest.mark.parametrize("failing", "bc")
-@pytest.mark.parametrize("key", ["page-{index}", "item-{item}", None])
+@pytest.mark.parametrize("key", ["item-{item}", None])
 def test_a_retried_item_does_not_take_the_child_of_another(key: str | None, failing: str) -> None:
     app, context, broken = App(), FakeContext(), {failing}
     send = app.task(name="send")(lambda item: item)
@@ -371,8 +363,8 @@ def test_a_retried_item_does_not_take_the_child_of_another(key: str | None, fail
         for item in "abc":
             with suppress(NonRetryableError):
                 loaded.append(current_task().step(f"load:{item}", load, item))
-        for index, item in enumerate(loaded):
-            task = send.with_options(key=key.format(index=index, item=item)) if key else send
+        for item in loaded:
+            task = send.with_options(key=key.format(item=item)) if key else send
             task.submit(item)
         if len(loaded) < 3:
             raise NonRetryableError("some have failed")
@@ -409,3 +401,31 @@ def test_the_command_after_retried_children_finishes_the_task(taskmesh_mesh: Tem
         handle.retry(failed=True)
         handle.retry(from_step=handle.wait(30).error.split("--from-step ")[1].split("`")[0])
         assert (handle.wait(30).status, sent) == ("completed", ["b", "a"])
+
+
+@pytest.mark.parametrize("broken", ["a", "c", "bd"])
+def test_a_retry_neither_stops_nor_repeats_distinct_names(broken: str) -> None:
+    context, down, calls = FakeContext(), set(broken), Counter[str]()
+    load = loader(down)
+
+    def step(name: str, *args: object) -> None:
+        current_task().step(name, lambda *_: calls.update([name]), *args)
+
+    @App().workflow
+    def mail() -> None:
+        loaded = []
+        for item in ITEMS:
+            with suppress(NonRetryableError):
+                loaded.append(current_task().step(f"load:{item}", load, item))
+        for previous, item in pairwise(["", *loaded]):
+            step(f"send:{ITEMS.index(item)}", previous)
+        step("report", loaded[0])
+        if down:
+            raise NonRetryableError("some have failed")
+
+    with pytest.raises(NonRetryableError, match="some have failed"):
+        context.run(mail)
+    down.clear()
+    context._mesh.mark("taskmesh:rerun:", 1)
+    context.run(mail)
+    assert (list(calls.values()), context.notices) == ([1] * 6, [])

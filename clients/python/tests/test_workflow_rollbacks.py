@@ -209,7 +209,6 @@ def test_only_a_withdrawn_value_is_stale(old: Any, new: Any, kept: Any, outcome:
         ctx = current_task()
         ctx.step("before", lambda: old)
         result = ctx.step(Step("reserve", undo=id), lambda: old if ctx.fence == 1 else new)
-        ctx.step("independent", lambda id: id, ctx.id)
         for _ in range(2):
             ctx.step("label", lambda _: kept, result)
         if ctx.fence == 1:

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from taskmesh import App, ReplayDivergedError, current_task
+from taskmesh import App, current_task
 from taskmesh.testing import FakeContext
 
 SHARED = ThreadPoolExecutor(2)
@@ -57,14 +57,7 @@ def test_only_a_thread_with_the_context_submits_children(fan_out: Any) -> None:
         fan_out(lambda item: context.copy().run(app.submit, "resize", item))
         return current_task().wait_for_children().total
 
-    @app.workflow
-    def mistaken() -> None:
-        fan_out(lambda item: app.submit("resize", item))
-        current_task().wait_for_children()
-
     assert FakeContext().run(album) == 3
-    with pytest.raises(ReplayDivergedError, match="'resize' as an independent task"):
-        FakeContext().run(mistaken)
 
 
 @pytest.mark.parametrize("start", [spawn, lambda function: SHARED.submit(function)])

@@ -6,7 +6,13 @@ from types import ModuleType
 
 PACKAGES = ("taskmesh.client.", "taskmesh.steps.", "taskmesh.transport.", "taskmesh.worker.")
 #: These never had a path at the top level.
-LATER_MODULES = ("taskmesh.steps.plain", "taskmesh.steps.workflow", "taskmesh.worker.worker")
+LATER_MODULES = (
+    "taskmesh.steps.inference",
+    "taskmesh.steps.mode",
+    "taskmesh.steps.plain",
+    "taskmesh.steps.workflow",
+    "taskmesh.worker.worker",
+)
 
 
 def register() -> None:

@@ -15,7 +15,6 @@ from ..gen.task_pb2 import Task
 from ..gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
 from ..steps.current_task import parent_link
 from ..steps.family import ResultTypes
-from ..steps.workflow.threads import current_job
 from ..transport.connection import Connection
 from ..transport.writes import new_id
 from .handle import Difference, Handle
@@ -63,8 +62,6 @@ class Outgoing:
             link = parent_link(self._connection)
             if link is not None:
                 stack.enter_context(link.run.working())
-            elif (job := current_job.get()) and task.options.get("child") is not False:
-                job.on_independent_task(self._connection, task.type)
             self._parent = None if task.options.get("child") is False else link
             if self._is_atomic and self._parent is not None:
                 raise invalid("child", "must be False in an atomic batch that a handler submits")

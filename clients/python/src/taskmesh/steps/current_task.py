@@ -29,7 +29,7 @@ from .family import Children, TaskResult
 from .link import Link
 from .mode import Mode, block_on
 from .progress import Progress, ignored_warning, progress_of
-from .run import UNDOABLE_GRACE_SECONDS, Run, is_step_aborted, step_scope
+from .run import UNDOABLE_GRACE_SECONDS, is_step_aborted, step_scope
 from .step_options import Step, step_of, wait_ms
 from .workflow.local_steps import LocalSteps
 from .workflow.threads import observe_threads
@@ -366,13 +366,10 @@ def current_task() -> CurrentTask:
     return _current.get(None) or CurrentTask()
 
 
-def _on_job(function: Callable[[], Any]) -> Run | None:
+def _on_job(function: Callable[[], Any]) -> None:
     link = task._link if (task := _current.get(None)) else None
-    if link is None or link.run.pid != os.getpid() or link.writer.has_finished:
-        return None
-    if workflow := link.workflow:
-        workflow.scopes.expect_job(function)
-    return link.run if workflow else None
+    if link and link.run.pid == os.getpid() and not link.writer.has_finished and link.workflow:
+        link.workflow.scopes.expect_job(function)
 
 
 def parent_link(connection: Connection) -> Link | None:

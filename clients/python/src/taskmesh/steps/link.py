@@ -9,6 +9,7 @@ from typing import Any
 from ..errors import TaskmeshError
 from ..gen.task_family_pb2 import TASK_RELATION_CHILDREN, ListTaskResultsRequest
 from .family import Family, ResultTypes
+from .inference.heuristics import Heuristics
 from .plain.plain_family import PlainFamily
 from .plain.plain_steps import PlainSteps
 from .run import Run, step_scope
@@ -86,7 +87,7 @@ class Link:
                 log = self._log or StepLog(run)
                 if self._is_workflow:
                     policy = Policy(run.assigned, self._defaults, self._retry_on)
-                    self.steps_if_used = WorkflowSteps(run, log, policy)
+                    self.steps_if_used = WorkflowSteps(run, log, policy, Heuristics)
                 else:
                     self.steps_if_used = PlainSteps(run, log)
             return self.steps_if_used

@@ -117,8 +117,6 @@ class Run:
         self.fatal_error: BaseException | None = None
         #: Once set, the worker fails the rollback with this message, without awaiting the handler.
         self.hung_rollback = ""
-        #: The type of an independent task that a thread has submitted, by the event of its exit.
-        self.stray_jobs: dict[threading.Event, str] = {}
         #: The children whose handles a workflow waits for, by a future that reports a deadlock.
         self.handle_waits: dict[futures.Future[None], str] = {}
         #: For each such wait inside a step: the outermost step.

@@ -81,6 +81,7 @@ class StepLog:
         self.last_rerun = -1
         #: Whether this run has stored a new step, wait or child.
         self.has_progressed = False
+        self.notice_numbers = itertools.count()
         self._marker_numbers = itertools.count(1)
         self._positions = itertools.count(END_OF_REPLAY + 1)
         self._unsent: list[Write] = []

@@ -3,30 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
-import math
 import threading
 import traceback
-from collections import Counter, abc
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from functools import partial
-from types import CodeType
-from typing import Any
+from types import FrameType
+from typing import Any, Generic, Self, TypeVar
 from weakref import WeakKeyDictionary
 
-from ..introspection import code_of, is_sdk_frame, module_of
-from ..replay.branches import Branches, digest
+from ..introspection import is_sdk_frame, module_of
+from ..replay.branches import Branches
 from ..run import current_branch
-from ..step_options import step_of
-from .fingerprints import fingerprint, inputs_of
-from .threads import Job, function_of
-from .worker_loops import takes_items
-
-#: A longer path is hashed, so that a chain of tasks does not grow the records.
-MAX_PATH_LENGTH = 48
-#: A deploy can add one step fewer than this before a call, and its cause is still found.
-MAX_CAUSES = 4
+from .threads import function_of
 
 
 @dataclass(eq=False)
@@ -38,133 +27,67 @@ class Group:
 
 
 @dataclass(eq=False)
-class Batch:
-    """In a replay: the steps that one caller has started together, each as a task of its own."""
-
-    functions: dict[str, list[Callable[[], Any]]] = field(default_factory=dict)
-    #: The names and shapes for which one of them has the IDs of a recorded call.
-    stable: set[tuple[str, str]] = field(default_factory=set)
-
-    def add(self, arguments: Mapping[str, Any]) -> None:
-        """:param arguments: those of `astep`, or of another call of the SDK"""
-        if callable(function := arguments.get("function")) and "name" in arguments:
-            call = partial(function, *arguments["args"], **arguments["kwargs"])
-            self.functions.setdefault(str(step_of(arguments["name"]).name), []).append(call)
-
-
-@dataclass(eq=False)
 class Caller:
-    parent: Caller | None = None
+    parent: Self | None = None
     group: Group | None = None
-    code: CodeType | None = None
-    #: The parent's path, plus a digest of its function and arguments.
-    path: str = ""
-    #: Its place in the order in which the callers started, or "" if that order can change.
-    seat: str = ""
-    #: The `Fingerprint.ids` of its arguments.
-    ids: tuple[str, ...] = ()
-    #: The outcomes that have last reached it, newest first. Each is a digest of the name, a dot,
-    #: and a digest of the stored name.
-    causes: tuple[str, ...] = ()
     #: The position of the last recorded call that it has made again.
     cursor: float = -1
-    #: The index of the last recorded identity that it has claimed, if any.
-    last_identity: float = math.inf
     #: Whether an earlier run had delivered its last outcome.
     is_replaying: bool = True
     #: Whether it only awaits one call of the SDK, as in `gather(ctx.astep(...))`.
     is_bare: bool = False
     #: Whether it runs in another thread.
     is_job: bool = False
-    #: The one that it belongs to, and the one that it is starting.
-    batch: Batch | None = None
-    open_batch: Batch | None = None
-    #: Whether its arguments may not determine its items, as in a pool that shares a queue.
-    takes_any_item: bool = False
-    #: The name of its first step or wait.
-    first_name: str | None = None
-    #: Its `causes` and `first_name` before its latest call.
-    before_call: tuple[tuple[str, ...], str | None] = (), None
-    #: By a counter that all callers share.
-    started_at: float = 0
-    finished_at: float = math.inf
-    started: int = 0
     #: How many callers it has started in any way, and its own number among those of its parent.
     children: int = 0
     number: int = 0
 
     @property
-    def owner(self) -> Caller:
+    def owner(self) -> Self:
         """The caller whose code has made the call."""
         return self.parent.owner if self.is_bare and self.parent else self
 
     @property
-    def has_called(self) -> bool:
-        return self.first_name is not None
-
-    @property
     def is_pooled(self) -> bool:
-        return any(one.takes_any_item for one in self.lineage())
+        """Whether it is known to take its items from a shared queue."""
+        return False
 
     @property
     def is_sequential(self) -> bool:
         return self.group is None or not self.group.is_parallel
 
-    def lineage(self) -> Iterator[Caller]:
-        caller: Caller | None = self
+    def lineage(self) -> Iterator[Self]:
+        caller: Self | None = self
         while caller is not None:
             yield caller
             caller = caller.parent
 
-    def on_call(self, name: str, stored_name: str) -> None:
-        """Its next call follows the outcome of this one."""
-        self.before_call = self.causes, self.first_name
-        self.first_name = self.first_name or name
-        # The earlier outcomes of a pool's worker belong to another item.
-        earlier = () if self.takes_any_item and name == self.first_name else self.causes
-        self.causes = (f"{digest(name)[:4]}.{digest(stored_name)}", *earlier)[:MAX_CAUSES]
-        self.open_batch = None
-
     def on_skipped(self) -> None:
-        """A call that a rollback skips has no outcome, so it is not the cause of the next one."""
-        for one in {self, self.owner}:
-            one.causes, one.first_name = one.before_call
-
-    def follows(self, other: Caller, called_at: float) -> bool:
-        """Whether the program orders its next call after the one that `other` made then."""
-        own = list(self.lineage())
-        for ancestor in other.lineage():
-            if ancestor in own:
-                depth = own.index(ancestor)
-                return called_at < (own[depth - 1].started_at if depth else math.inf)
-            called_at = ancestor.finished_at
-        return False
+        """A rollback has skipped its latest call."""
 
 
-class Callers:
+C = TypeVar("C", bound=Caller)
+
+
+class Callers(Generic[C]):
     """Those of the handler, or of one try of a step. Hold the run's lock."""
 
-    def __init__(self, branches: Branches, root: object, recorded_paths: set[str]) -> None:
-        self._branches, self._root_key, self._recorded_paths = branches, root, recorded_paths
-        self.root = Caller(seat="0")
-        self.by_path = {"": self.root}
-        #: The functions for which a path of an earlier run has occurred again.
-        self.recognized: set[CodeType | None] = set()
-        self.clock = itertools.count(1)
-        self._known: WeakKeyDictionary[Any, Caller] = WeakKeyDictionary()
-        self._running: set[Caller] = set()
+    def __init__(self, kind: type[C], branches: Branches, root: object) -> None:
+        self._kind, self._branches, self._root_key = kind, branches, root
+        self.root, self._group = kind(), Group()
+        self._known: WeakKeyDictionary[Any, C] = WeakKeyDictionary()
+        self._running: set[C] = set()
         #: Whether each has finished. A thread has no callback for that.
-        self._jobs: dict[Caller, Callable[[], bool]] = {}
-        self._counts: Counter[str] = Counter()
-        self._group = Group()
-        self._pool_functions: set[CodeType | None] = set()
+        self._jobs: dict[C, Callable[[], bool]] = {}
 
     @property
     def is_alone(self) -> bool:
-        self._sweep()
+        for caller in [one for one, is_done in self._jobs.items() if is_done()]:
+            del self._jobs[caller]
+            self._finish(caller)
         return not self._running
 
-    def current(self) -> Caller:
+    def current(self) -> C:
         key: Any = current_branch()
         if key is self._root_key:
             return self.root
@@ -174,107 +97,41 @@ class Callers:
         if key not in self._known:
             caller = self._known[key] = self._start(self._parent_of_job())
             self._jobs[caller], caller.is_job = is_done, True
-            self._identify(caller, code_of(function), inputs_of(function))
+            self._on_job(caller, function)
         return self._known[key]
 
-    def expect_job(self, function: Any) -> None:
-        """A job that earlier runs did not reach may overtake this one."""
-        if self._recorded_paths and (code := code_of(function)) not in self.recognized:
-            prefix, name = _name_of(
-                self._parent_of_job(), code, fingerprint(inputs_of(function)).ids
-            )
-            if prefix + digest(f"{name} 1") in self._recorded_paths:
-                self.recognized.add(code)
-
-    def mark_as_pool(self, code: CodeType | None) -> None:
-        self._pool_functions.add(code)
-        for caller in self._running:
-            caller.takes_any_item |= caller.code is code
-
-    def nearest(self, path: str) -> Caller:
-        """The caller with this path, or else its nearest ancestor that has started."""
-        while path not in self.by_path:
-            path = path[:-1]
-        return self.by_path[path]
-
-    def may_call(self, path: str, caller: Caller) -> bool:
-        """Whether a caller with this path is running alongside `caller`, or may still start."""
-        other = self.nearest(path)
-        # A job is unknown for as long as it waits in the queue of its pool.
-        is_queued = caller.is_job and caller.code in self.recognized
-        return other.finished_at == math.inf and (
-            other.path == path
-            or (is_queued and len(path) == len(caller.path))
-            or other not in caller.lineage()
-        )
-
-    def add_task(
-        self, parent: Caller, task: asyncio.Task[Any], coroutine: Any, is_ordered: bool
-    ) -> Caller:
+    def add_task(self, parent: C, task: asyncio.Task[Any], coroutine: Any, is_ordered: bool) -> C:
         caller = self._known[task] = self._start(parent)
         task.add_done_callback(lambda _: self._finish(caller))
-        if is_ordered and parent.seat:
-            parent.started += 1
-            caller.seat = digest(f"{parent.seat} {parent.started}")
         frame = getattr(coroutine, "cr_frame", None)
         while frame and frame.f_code is asyncio.wait_for.__code__:
             frame = getattr(frame.f_locals.get("fut"), "cr_frame", None)
-        if frame is None or is_sdk_frame(frame):
-            caller.is_bare, caller.path = True, parent.path
-            if frame and self._recorded_paths:
-                caller.batch = parent.open_batch = parent.open_batch or Batch()
-                caller.batch.add(frame.f_locals)
-            return caller
-        code, variables = frame.f_code, frame.f_locals
-        names = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount] + code.co_freevars
-        given = variables.values() if is_ordered else map(variables.get, names)
-        self._identify(caller, code, [one for value in given for one in _unwrapped(value)])
+        caller.is_bare = frame is None or is_sdk_frame(frame)
+        self._on_task(caller, parent, frame, is_ordered)
         return caller
 
-    def _parent_of_job(self) -> Caller:
+    def expect_job(self, function: Any) -> None: ...
+    def _on_job(self, caller: C, function: Any) -> None: ...
+    def _on_task(self, caller: C, parent: C, frame: FrameType | None, is_ordered: bool) -> None: ...
+
+    def _parent_of_job(self) -> C:
         task = self._branches.current().task
         return self._known.get(task, self.root) if task else self.root
 
-    def _start(self, parent: Caller) -> Caller:
+    def _start(self, parent: C) -> C:
         if self.is_alone:
             self._group = Group()
-        caller = Caller(parent, self._group, causes=parent.causes, cursor=parent.cursor)
-        caller.started_at, caller.is_replaying = next(self.clock), parent.is_replaying
+        caller = self._kind(parent, self._group, parent.cursor, parent.is_replaying)
         caller.number = parent.children = parent.children + 1
         self._running.add(caller)
         self._group.is_parallel |= len(self._running) >= len(list(caller.lineage()))
         return caller
 
-    def _identify(self, caller: Caller, code: CodeType | None, inputs: list[Any]) -> None:
-        caller.code, caller.ids = code, fingerprint(inputs).ids
-        prefix, name = _name_of(caller.parent or self.root, code, caller.ids)
-        self._counts[name] += 1
-        caller.path = prefix + digest(f"{name} {self._counts[name]}")
-        self.by_path[caller.path] = caller
-        caller.takes_any_item = takes_items(code, inputs) or not (caller.seat or caller.ids)
-        caller.takes_any_item |= code in self._pool_functions
-        if self._counts[name] > 1 and not caller.seat:
-            caller.takes_any_item = self.by_path[prefix + digest(f"{name} 1")].takes_any_item = True
-        if caller.path in self._recorded_paths:
-            self.recognized.add(code)
-
-    def _finish(self, caller: Caller) -> None:
-        caller.finished_at = next(self.clock)
+    def _finish(self, caller: C) -> None:
         self._running.discard(caller)
         if parent := caller.parent:
             parent.cursor = max(parent.cursor, caller.cursor)
             parent.is_replaying &= caller.is_replaying
-
-    def _sweep(self) -> None:
-        for caller in [one for one, is_done in self._jobs.items() if is_done()]:
-            del self._jobs[caller]
-            self._finish(caller)
-
-
-def _name_of(parent: Caller, code: CodeType | None, ids: tuple[str, ...]) -> tuple[str, str]:
-    """The start of a caller's path, and the text that determines the rest."""
-    prefix = parent.path if len(parent.path) < MAX_PATH_LENGTH else digest(parent.path)
-    return prefix, f"{prefix} {code and code.co_name} {ids}"
 
 
 def _job_of(thread: threading.Thread) -> tuple[object, Any, Callable[[], bool]]:
@@ -285,13 +142,5 @@ def _job_of(thread: threading.Thread) -> tuple[object, Any, Callable[[], bool]]:
             if future := fields.get("future"):
                 # Python 3.14 has one field for all three.
                 call, args, kwargs = fields.get("task") or map(fields.get, ("fn", "args", "kwargs"))
-                call = call.function if isinstance(call, Job) else call
                 return future, partial(call or bool, *args or (), **kwargs or {}), future.done
     return thread, function_of(thread), lambda: not thread.is_alive()
-
-
-def _unwrapped(value: Any) -> list[Any]:
-    """A wrapper such as `limited(send(customer))` has its item in another coroutine."""
-    if issubclass(type(value), abc.Coroutine) and (frame := getattr(value, "cr_frame", None)):
-        return [one for part in frame.f_locals.values() for one in inputs_of(part)]
-    return inputs_of(value)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Literal
-
 from ..step_log import MAX_PLAIN_NAME_LENGTH, NOTICE_PREFIX, StepLog
 
 MAX_NOTICES_PER_RUN = 20
@@ -17,18 +15,11 @@ MESSAGES = {
 }
 
 
-class Notices:
-    def __init__(self, log: StepLog) -> None:
-        self._log = log
-        self._added: set[str] = set()
-
-    def add(
-        self, kind: Literal["shared-name", "path-changed", "kept-result"], subject: str
-    ) -> bool:
-        """Returns whether the notice is new."""
-        marker = f"{NOTICE_PREFIX}{kind}:{subject[:MAX_PLAIN_NAME_LENGTH]}"
-        is_known = marker in self._added or self._log.has(marker)
-        if not is_known and len(self._added) < MAX_NOTICES_PER_RUN:
-            self._added.add(marker)
-            self._log.append_marker(marker)
-        return not is_known
+def add_notice(log: StepLog, kind: str, subject: str) -> bool:
+    """Returns whether the notice is new."""
+    is_new = not log.has_marker(
+        marker := f"{NOTICE_PREFIX}{kind}:{subject[:MAX_PLAIN_NAME_LENGTH]}"
+    )
+    if is_new and next(log.notice_numbers) < MAX_NOTICES_PER_RUN:
+        log.mark(marker)
+    return is_new

@@ -6,7 +6,6 @@ import json
 from itertools import islice
 
 from ..step_log import RESERVED_PREFIX, StepLog
-from .callers import Caller
 from .names import PATCH, Names
 from .recorded_path import RecordedPath
 
@@ -40,34 +39,10 @@ class Patches:
 
     def _has_passed(self, names: Names) -> bool:
         caller, is_alone = names.callers.current(), names.callers.is_alone
-        if names.has_identities and not is_alone:
-            return _has_later_identity(names, caller) or self._has_joined(names, caller)
+        ahead = (one.name for one in self._path.ahead.values() if one.position > caller.cursor)
+        if (has_passed := names.has_branch_passed(ahead)) is not None:
+            return has_passed
         if names.step is not None:
             later = self._log.unreached_after(-1)
             return any(one.step.name.startswith(f"{names.step}/") for one in later)
         return (is_alone or caller.is_replaying) and bool(self._path.last_after(caller.cursor))
-
-    def _has_joined(self, names: Names, caller: Caller) -> bool:
-        """Whether the handler has made a sequential call since, which has no identity."""
-        if names.step is not None or not caller.seat:
-            return False
-        concurrent = {one.numbered for one in names.unclaimed}
-        return any(
-            one.position > caller.cursor and one.name not in concurrent
-            for one in self._path.ahead.values()
-            if one.name and not one.name.startswith("child:") and "~" not in one.name
-        )
-
-
-def _has_later_identity(names: Names, caller: Caller) -> bool:
-    is_pooled = caller.is_pooled
-    for one, index in names.unclaimed.items():
-        if one.follows_join and index > caller.last_identity:
-            return True
-        if is_pooled:
-            is_own = one.cause in caller.causes[:1]
-        else:
-            is_own = names.callers.nearest(one.path) is caller
-        if is_own and one.kind != PATCH:
-            return True
-    return False

@@ -7,9 +7,8 @@ as if the compensation had not happened.
 from __future__ import annotations
 
 import json
-import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from ...gen.steps_pb2 import STEP_KIND_RUN
@@ -19,7 +18,7 @@ from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, UNUSED_PREFIX, StepLog
 from ..step_runner import step_label, submission_label, wait_label
 from .child_record import ChildRecord
 from .child_waits import WAIT_PREFIX, WAIT_START_PREFIX, child_wait_label
-from .notices import Notices
+from .notices import add_notice
 from .tries import ENDED_PREFIX, HANDLED_PREFIX, reactions_to_rerun_errors
 from .undo_record import UndoRecord
 
@@ -51,15 +50,9 @@ class RecordedPath:
     """Hold the run's lock."""
 
     def __init__(
-        self,
-        run: Run,
-        log: StepLog,
-        replay: Replay,
-        children: ChildRecord,
-        undos: UndoRecord,
-        notices: Notices,
+        self, run: Run, log: StepLog, replay: Replay, children: ChildRecord, undos: UndoRecord
     ) -> None:
-        self._run, self._log, self._replay, self._notices = run, log, replay, notices
+        self._run, self._log, self._replay = run, log, replay
         self._children, self._undos = children, undos
         calls = dict(self._read(children, undos))
         self.calls = dict(sorted(calls.items(), key=lambda one: one[1].position))
@@ -115,7 +108,7 @@ class RecordedPath:
         if label in self.calls:
             return
         if is_alone and (name := self._loops.get(label.rpartition("#")[0])):
-            self._notices.add("shared-name", name)
+            add_notice(self._log, "shared-name", name)
         self._made.append(label)
         self._is_sequential &= is_alone
         missed = self.last_after(self._cursor)
@@ -140,7 +133,7 @@ class RecordedPath:
         if self._is_sequential and self._made and self._last_wait not in self.ahead:
             self._report()
 
-    def has_only_uncompensated_errors(self) -> bool:
+    def has_only_uncompensated_errors(self, kind_of: Callable[[str], str]) -> bool:
         """Whether calls have followed the fatal errors, and none can be a compensation.
 
         Each must be that of an independent branch. Branches can share state, so it must also have
@@ -155,9 +148,9 @@ class RecordedPath:
         if not (handled and all(one.step.value for one in handled.values())):
             return False
         failed_at = min(log.position_of(FAILED_PREFIX + id) for id in handled)
-        kinds = {_kind_of(label) for label, one in self.calls.items() if one.position <= failed_at}
+        kinds = {kind_of(label) for label, one in self.calls.items() if one.position <= failed_at}
         return all(
-            self._undos.is_announced(one.name) or _kind_of(label) in kinds
+            self._undos.is_announced(one.name) or kind_of(label) in kinds
             for label, one in self.calls.items()
         )
 
@@ -180,7 +173,7 @@ class RecordedPath:
 
     def _report(self) -> None:
         for detour in self._skipped():
-            self._notices.add("path-changed", self.calls[detour.made[0]].name or detour.made[0])
+            add_notice(self._log, "path-changed", self.calls[detour.made[0]].name or detour.made[0])
 
     def _require_no_return(self) -> None:
         for made, missed, is_certain, _ in self._skipped():
@@ -219,8 +212,3 @@ class RecordedPath:
         for identity, child in children.children.items():
             if child.origin.step is None:
                 yield submission_label(child.origin.type, identity), Recorded(child.position)
-
-
-def _kind_of(label: str) -> str:
-    """The label up to where the ID of an item may start."""
-    return re.split(r"(?<!'child):|[\d#~@/]|'$|' ", label)[0]

@@ -20,13 +20,13 @@ from typing import Any, NoReturn
 
 from ...gen.steps_pb2 import Suspension
 from ..idleness import Idleness, awaits_lock, frames_of
+from ..inference.interface import Handler, UndoPlan
 from ..mode import Mode, block_on
 from ..replay.branches import branch_scope, digest, spawn_scope
 from ..replay.sequencer import Replay
 from ..run import DRAIN_SECONDS, Interrupted, Run
 from ..step_log import RESERVED_PREFIX, StepLog
 from ..suspender import GRACE_SECONDS, IO_GRACE_SECONDS
-from .held_locks import Plan, clients_of, has_method, plan_for
 from .scopes import Scopes
 from .skips import Skips
 from .time_limit import TimeLimit
@@ -56,7 +56,7 @@ class Rollback:
         self._is_retryable = is_retryable
         self._log, self.undos, self.skips = log, undos, Skips(run, log, undos)
         self._limit = TimeLimit(run, log)
-        self._plan: Plan | None = None
+        self._plan: UndoPlan | None = None
         #: That of a blocking handler, from before it was unwound.
         self._context = Context()
         self._is_in_handler = self._has_stalled = False
@@ -165,11 +165,9 @@ class Rollback:
             self._run.abort(self._error)
         self.skips.replay_if_needed()
 
-    def _plan_for(self, clients: dict[int, Any], stack: Iterator[FrameType]) -> Plan:
-        """A hang shows that the handler may hold more than it appears to."""
-        return (
-            Plan.WATCH if clients and self._limit.has_expired_before else plan_for(clients, stack)
-        )
+    def _plan_for(self, stack: Iterator[FrameType]) -> UndoPlan:
+        has_hung = self._limit.has_expired_before
+        return self._scopes.inference.plan_undos(self.undos.functions, stack, has_hung)
 
     def _pause_blocking(self) -> None:
         """Returns when the caller must unwind."""
@@ -182,13 +180,13 @@ class Rollback:
             if self._plan is None:
                 if threading.current_thread() is self._run.thread:
                     self._context = copy_context()
-                self._plan = self._plan_for(clients_of(self.undos.functions), _stacks_of(self._run))
-                if self._plan is Plan.WATCH:
+                self._plan = self._plan_for(_stacks_of(self._run))
+                if self._plan.handler is Handler.WATCH:
                     target = self._context.copy().run
                     threading.Thread(None, target, "taskmesh-undo", [undo], daemon=True).start()
-        if self._plan is Plan.PAUSE:
+        if self._plan.handler is Handler.PAUSE:
             self._context.copy().run(self._undo_blocking)
-        while self._plan is Plan.WATCH and not self._is_stalled():
+        while self._plan.handler is Handler.WATCH and not self._is_stalled():
             self._run.ended.wait(POLL_SECONDS)
             self._require_running()
 
@@ -214,8 +212,7 @@ class Rollback:
         with self._undoing:
             self._require_collected()
             try:
-                clients = clients_of(self.undos.functions) if self._plan is Plan.PAUSE else {}
-                is_thread_bound = any(has_method(one, "rollback") for one in clients.values())
+                is_thread_bound = self._plan is not None and self._plan.needs_thread
                 block_on(self.undos.run(Mode.BLOCKING, may_use_thread=not is_thread_bound))
             except Exception as error:
                 self._run.abort(error)
@@ -233,20 +230,16 @@ class Rollback:
                 await asyncio.sleep(POLL_SECONDS)
                 self._require_running()
             self._require_collected()
-            clients = clients_of(self.undos.functions)
             frames = (one for task in self._run.branches.tasks for one in frames_of(task))
-            plan = self._plan_for(clients, frames)
-            if plan is Plan.UNWIND:
+            plan = self._plan_for(frames)
+            if plan.handler is Handler.UNWIND:
                 await self._unwind()
                 if self._run.owner is None:
                     return  # The handler closes its own loop, and `run` continues.
-            needs_loop = any(has_method(one, "aclose", "__aexit__") for one in clients.values())
-            needs_loop &= not self._limit.has_expired_before
-            undoing = asyncio.create_task(
-                self.undos.run(Mode.ASYNC, plan is Plan.WATCH and not needs_loop)
-            )
+            in_thread = plan.handler is Handler.WATCH and not plan.needs_loop
+            undoing = asyncio.create_task(self.undos.run(Mode.ASYNC, in_thread))
             while not (await asyncio.wait([undoing], timeout=POLL_SECONDS))[0]:
-                may_wait = plan is Plan.WATCH or awaits_lock(self._scopes.latest_branch)
+                may_wait = plan.handler is Handler.WATCH or awaits_lock(self._scopes.latest_branch)
                 if may_wait and self._held and self._is_stalled():
                     await self._unwind()
             undoing.result()

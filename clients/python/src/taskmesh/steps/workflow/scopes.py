@@ -5,26 +5,21 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import partial
 from typing import Any
 from weakref import WeakKeyDictionary, ref
 
+from ..inference.interface import Inference
 from ..replay.branches import spawn_scope
-from ..replay.sequencer import Replay
 from ..run import Run, Scope, current_branch, step_scope
 from ..step_function import awaited
-from .identities import Identities
 from .names import Names
-from .notices import Notices
 from .rejections import require_read
-from .reruns import Reruns
 
 
 class Scopes:
-    def __init__(self, run: Run, replay: Replay, notices: Notices, reruns: Reruns) -> None:
-        self._run = run
-        self._create = partial(Names, run, replay, Identities(replay.record), notices, reruns)
-        self.top = self._create(None, run.owner or run.thread or current_branch())
+    def __init__(self, run: Run, inference: Inference) -> None:
+        self._run, self.inference = run, inference
+        self.top = self.inference.names(None, run.owner or run.thread or current_branch())
         self._nested: WeakKeyDictionary[Scope, Names] = WeakKeyDictionary()
         #: The asyncio task or thread that runs the function of the latest step.
         self.latest_branch: object = None
@@ -36,7 +31,7 @@ class Scopes:
             return self.top
         with self._run.lock:
             if scope not in self._nested:
-                self._nested[scope] = self._create(scope.step, current_branch())
+                self._nested[scope] = self.inference.names(scope.step, current_branch())
             return self._nested[scope]
 
     def expect_job(self, function: Any) -> None:

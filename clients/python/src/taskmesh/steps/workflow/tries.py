@@ -8,13 +8,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from ...errors import message_of, sources_of
+from ..inference.interface import FailedItems
 from ..replay.branches import Call
 from ..run import Run, Scope, step_scope
 from ..step_log import FAILED_PREFIX, RERUN_PREFIX, RESERVED_PREFIX, StepLog, try_id
 from ..step_values import error_json, is_distinguishable_copy, stored_error
 from .callers import Caller
 from .error_reach import ErrorReach
-from .item_errors import ItemErrors
 
 #: The try was the step's last, whatever the policy is now.
 FINAL_PREFIX = f"{RESERVED_PREFIX}final:"
@@ -63,7 +63,7 @@ class Tries:
         #: The errors of concurrent callers, since a wait last found failed children.
         self.recent: list[FinalError] = []
         self._committed: set[str] = set()
-        self.items, self._reach = ItemErrors(), ErrorReach(run)
+        self._reach = ErrorReach(run)
 
     def history(self, step: str) -> History:
         if step not in self._histories:
@@ -90,8 +90,6 @@ class Tries:
         final.call = call
         self._reach.on_error(final.id, caller)
         self._received.setdefault(step_scope.get(), []).append(final)
-        if call and caller.is_sequential:
-            self.items.on_error(final.step)
         if call and caller.group:
             final.caller = caller
             self.recent.append(final)
@@ -123,14 +121,14 @@ class Tries:
     def unhandled_calls(self) -> list[Call]:
         return [one.call for one in self._finals if one.call and not self.is_handled(one.id)]
 
-    def blamed_for(self, error: BaseException) -> list[FinalError]:
+    def blamed_for(self, error: BaseException, failed: FailedItems) -> list[FinalError]:
         """The errors that the task dies of. An error with a fallback counts only if it is raised."""
         raised = self.raised_as(error)
         parallel = [one for one in self.recent if _is_parallel(one)]
         groups = {one.caller.group for one in raised or parallel[-1:] if one.caller}
         siblings = [one for one in parallel if one.caller and one.caller.group in groups]
         if raised or not siblings:
-            items = self.items.alongside([one.step for one in raised])
+            items = failed.alongside([one.step for one in raised])
             siblings += [one for one in self._finals if one.step in items and not one.has_fallback]
         return list(dict.fromkeys(raised + siblings))
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
-import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, cast
@@ -29,7 +28,6 @@ from .handle_waits import HandleWait
 from .invocations import Invocations, outcome_of
 from .local_steps import invoked_from
 from .names import SUBMISSION, shortened
-from .threads import require_no_strays
 from .tries import ENDED_PREFIX
 from .undo_record import ROLLED_BACK_PREFIX, UNDOABLE_PREFIX
 from .workflow_steps import WORKFLOW_MARKER, NextTry, Outcome, WorkflowSteps
@@ -57,16 +55,12 @@ class WorkflowFamily(Family[Site]):
     def __init__(self, run: Run, steps: WorkflowSteps, result_types: ResultTypes) -> None:
         super().__init__(run, result_types)
         self._steps, self._log, self._record = steps, steps.log, steps.children
+        self._inference = steps.inference
         self._waits = self._identified = 0
         self._rolled_back_at = self._log.last_position(ROLLED_BACK_PREFIX)
         self._invocations = Invocations(self._get, self._list)
         #: By scope and type: the recorded children without a key that it has yet to submit.
         self._unclaimed: dict[tuple[Scope, str], set[str]] = {}
-        #: After a retry of the failed steps: what shows the item of each invoked child, by its ID.
-        self._invoked_data: dict[str, Any] = {}
-        #: By type and key without numbers: how many children were submitted while a retried item
-        #: was missing, the last of them, and the data that this run has given it.
-        self._series: dict[tuple[str, str], tuple[int, Child, str]] = {}
         #: A first child commits the task to its rules, or to the outcome of the preceding wait.
         self._must_commit = not self._log.has(WORKFLOW_MARKER)
         records = (
@@ -99,16 +93,10 @@ class WorkflowFamily(Family[Site]):
                 self._unclaimed[group].discard(task.id)
             child = self._record.children.get(task.id)
             confirmed = child if child and child.is_confirmed else None
-            if child and key and self._steps.reruns.trace_around(child.position):
-                count, *_ = self._series.get(series := _series_of(task.type, key), (0,))
-                self._series[series] = count + 1, child, task.data
             if child:
                 step = _step_of(task.type, child.id) if invoked_from.get() else None
-                if step and self._steps.reruns.has_any:
-                    self._invoked_data[child.id] = json.loads(task.data or "null")
-                self._steps.kept.on_child(
-                    task.type, task.data, child.position, key is not None, step
-                )
+                data = None if key is None else task.data
+                self._inference.kept.on_child(task.type, data, child.position, step)
             if call:
                 self._steps.reach(call.label)
         placeholder = None if child else self._steps.skipped(f"child {task.type!r}")
@@ -189,7 +177,9 @@ class WorkflowFamily(Family[Site]):
 
     async def result(self, type: str, id: str, mode: Mode) -> Any:
         """Waits for one child, and stores its outcome as a step."""
-        steps, name = self._steps, self._step_name(type, id)
+        steps, name = self._steps, _step_of(type, id)
+        with self._run.lock:
+            self._inference.items.on_child_wait(name)
         await steps.load(mode)
         if (placeholder := steps.skipped_step(name, submission_label(type, id))) is not None:
             return placeholder
@@ -209,49 +199,39 @@ class WorkflowFamily(Family[Site]):
             return None
         return HandleWait(self._run, self._steps, self._get, id, seconds)
 
-    def _step_name(self, type: str, id: str) -> str:
-        name, data = _step_of(type, id), self._invoked_data.pop(id, None)
-        with self._run.lock:
-            caller = self._steps.scopes.top.callers.current()
-            self._steps.reruns.on_unique_call(SUBMISSION, name, data, caller)
-        return name
-
     def _restored(self, type: str, id: str, text: str) -> Any:
         return stored_value(f"the result of task {id}", text, self._result_types(type))
 
     def _next_wait(self, descendants: bool) -> tuple[ChildWait, Tally | None, int | None]:
         """Returns the wait and, if its stored outcome stands, that outcome and its position."""
         self._run.require_outside_step("wait for children")
-        if not self._record.children:
-            require_no_strays(self._run)
         with self._run.lock:
             self._waits += 1
             wait = ChildWait(
                 self._run, self._log, self._record, self._list, self._waits, descendants
             )
             self._identify(wait.label)
-            caller = self._steps.scopes.top.callers.current()
-            self._steps.reruns.on_unique_call(SUBMISSION, wait.label, None, caller)
+            self._inference.items.on_child_wait(wait.label)
             tally = wait.settled(self._last_commit)
         return wait, tally, wait.stored.position if tally and wait.stored else None
 
     def _children_of(self, wait: ChildWait, tally: Tally) -> Children:
-        reruns = self._steps.reruns
+        items = self._inference.items
 
         async def page(cursor: str) -> Page[TaskResult]:
             tasks, cursor = await wait.page(tally, cursor)
             with self._run.lock:
-                for task in tasks if reruns.has_any else ():
+                for task in tasks if self._log.last_rerun >= 0 else ():
                     if task.id in wait.failed_before:
-                        reruns.on_result(wait.label, json.dumps(task.id))
-                        reruns.on_result(wait.label, task.result)
+                        items.on_result(wait.label, json.dumps(task.id))
+                        items.on_result(wait.label, task.result)
             return map(self._result_of, tasks), cursor
 
         if tally.counts.completed < tally.counts.total:
             self._must_commit = True
             self._steps.tries.recent.clear()
             with self._run.lock:
-                reruns.on_failed_children(wait.label, self._steps.scopes.top.callers.current())
+                items.on_failed_children(wait.label)
         return Children(tally.counts, Listing(self._run, page, limit=tally.counts.total))
 
     # The remaining methods run in the background loop.
@@ -263,8 +243,6 @@ class WorkflowFamily(Family[Site]):
             return response
         if site.call and self._steps.rollback:
             raise Interrupted("the task is being rolled back")
-        if site.key:
-            await self._require_unshifted(task.type, site.key)
         origin = Origin(task.type, site.scope.step, site.key is not None, self._waits)
         if child := self._record.children.get(site.identity):
             task.id = child.id
@@ -304,27 +282,12 @@ class WorkflowFamily(Family[Site]):
             self._record.store()
             self._must_commit = False
 
-    async def _require_unshifted(self, type: str, key: str) -> None:
-        """Stops if a new key is the next position of a loop, and the last one has other data."""
-        count, last, data = self._series.get(_series_of(type, key), (0, None, ""))
-        if last is None or {count, count + 1}.isdisjoint(map(int, re.findall(r"\d{1,9}", key))):
-            return
-        stored = await self._run.connection.background.arun(self._get(last.id))
-        if not isinstance(stored, RelatedResult) and _data_digest(stored.data) != _data_digest(
-            data
-        ):
-            self._stop_if_retried(last)
-
-    def _stop_if_retried(self, child: Child) -> None:
-        if trace := self._steps.reruns.trace_around(child.position):
-            trace.stop(child.origin.type, "key")
-
     async def _require_all_claimed(self, site: Site, type: str) -> None:
         def count_unclaimed() -> int:
             with self._run.lock:
                 is_excused = self._steps.scopes.top.is_left_to_others
                 unclaimed = self._unclaimed[site.scope, type]
-                return sum(not is_excused(SUBMISSION, one, site.caller) for one in unclaimed)
+                return sum(not is_excused(one, site.caller) for one in unclaimed)
 
         while count := count_unclaimed():
             await asyncio.sleep(CLAIM_SECONDS)
@@ -332,9 +295,9 @@ class WorkflowFamily(Family[Site]):
                 with self._run.lock:
                     left = [self._record.children[one] for one in self._unclaimed[site.scope, type]]
                     for child in sorted(left, key=lambda one: one.position):
-                        self._steps.kept.on_unmatched(type, child.position)
+                        self._inference.kept.on_unmatched(type, child.position)
                     for child in left:
-                        self._stop_if_retried(child)
+                        self._inference.items.on_unmatched(type, child.position)
                 self._run.diverge(
                     f"the workflow submitted a new child {type!r}, but not one that it had "
                     "submitted earlier with other data. Give each child a key, as in "
@@ -344,10 +307,6 @@ class WorkflowFamily(Family[Site]):
 
 def _step_of(type: str, id: str) -> str:
     return shortened(f"child:{type}:{id}")
-
-
-def _series_of(type: str, key: str) -> tuple[str, str]:
-    return type, re.sub(r"\d+", "", key)
 
 
 def _next_occurrence(scope: Scope, task: SubmitTaskRequest) -> str:

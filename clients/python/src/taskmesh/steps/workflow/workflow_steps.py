@@ -23,6 +23,7 @@ from ...gen.steps_pb2 import (
 )
 from ...gen.steps_pb2 import Step as StoredStep
 from ...values import annotation_of
+from ..inference.interface import Inference
 from ..mode import Mode
 from ..replay.branches import Call, branch_scope, digest
 from ..replay.turns import Turn
@@ -35,13 +36,10 @@ from ..suspender import OpenWait, ReadSteps
 from .child_record import ChildRecord
 from .event_slots import EventSlots
 from .invocations import limit_child_events
-from .kept_results import KeptResults
 from .names import NOUNS
-from .notices import Notices
 from .patches import Patches
 from .policy import Policy
 from .recorded_path import RecordedPath
-from .reruns import Reruns
 from .rollback import Rollback
 from .scopes import Scopes
 from .tries import HANDLED_PREFIX, FinalError, Tries
@@ -71,18 +69,17 @@ Outcome = Stored | Write | FinalError
 
 
 class WorkflowSteps(Steps[NextTry | FinalError]):
-    def __init__(self, run: Run, log: StepLog, policy: Policy) -> None:
+    def __init__(self, run: Run, log: StepLog, policy: Policy, inference: type[Inference]) -> None:
         super().__init__(run, log)
         if not log.has(WORKFLOW_MARKER):
             log.append(WORKFLOW_MARKER)
-        replay, notices = self.replay, Notices(log)
+        replay = self.replay
         self._policy, self.tries = policy, Tries(run, log, replay.record.is_nested)
         self.undo_record = UndoRecord(log, run.assigned.fence)
-        self.reruns = Reruns(run, log, self.undo_record.safe_remedy)
-        self.scopes, self.children = Scopes(run, replay, notices, self.reruns), ChildRecord(log)
-        self.kept = KeptResults(run, log, self.undo_record, notices)
+        self.inference = inference(run, log, replay, self.undo_record)
+        self.scopes, self.children = Scopes(run, self.inference), ChildRecord(log)
         self._slots = EventSlots(run, self.scopes.top)
-        self._path = RecordedPath(run, log, replay, self.children, self.undo_record, notices)
+        self._path = RecordedPath(run, log, replay, self.children, self.undo_record)
         self._patches = Patches(log, self._path)
         self.rollback: Rollback | None = None
         if self.undo_record.is_rolling_back:
@@ -92,8 +89,6 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         self._nested_results: dict[str, Write] = {}
         #: Set if the task dies: the final errors that it dies of.
         self._blamed: list[FinalError] | None = None
-        #: The labels of the steps that run again after their undos.
-        self._redone: set[str] = set()
         log.before_append = self._store_pending
 
     def run_handler(self, handler: Callable[[], Any]) -> Any:
@@ -121,8 +116,6 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         with self._run.lock:
             error = sys.exception()
             is_reaction = isinstance(error, Exception) and not self.tries.raised_as(error)
-            if not (call.label in self._path.calls or call.label in self._redone):
-                self.reruns.before_new_call(self.scopes.top.callers.current())
             self._path.before_effect(call.label, self.scopes.top.callers.is_alone, is_reaction)
             if call.key in self.replay.record.ranks:
                 # It runs again after a retry, so its outcome gets a new place in the order.
@@ -131,7 +124,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
     def on_rolled_back(self) -> None:
         """If nothing can have compensated for the errors, a plain retry acts as `--failed`."""
         with self._run.lock:
-            if self._path.has_only_uncompensated_errors():
+            if self._path.has_only_uncompensated_errors(self.inference.items.kind_of):
                 self.log.append_json(RERUN_PREFIX, None)
 
     async def run_undo(
@@ -164,9 +157,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             *undone, name = self.undo_record.generations(claimed)
             if self.rollback and undone and not self.undo_record.is_announced(name):
                 name = undone.pop()  # Its result may lead to a step whose undo has failed.
-            self.kept.on_step(name, undone, function)
+            self.inference.kept.on_step(name, undone)
             for earlier in undone:
-                self._redone.add(step_label(name))
                 self.reach(step_label(earlier))
                 self.replay.counts[step_label(earlier)] += 1
             step = self._policy.named(step, name)
@@ -271,7 +263,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
 
     async def _await_nested_turn(self, outcome: Outcome | NextTry) -> None:
         """When an outer step runs again, its parallel steps finish in the order of their commits."""
-        if self.scopes.names.has_identities:
+        if self.scopes.names.may_replay_branches():
             position = None if isinstance(outcome, NextTry) else outcome.position
             await self.replay.turns.wait(Turn(position or math.inf, bool, list))
 
@@ -331,11 +323,12 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 self.replay.follows_error |= call is not None
                 caller = self.scopes.names.callers.current()
                 self.tries.on_received(outcome, call, caller)
-                self.reruns.on_error(first_generation(outcome.step), caller)
+                if call:
+                    self.inference.items.on_error(outcome.step)
                 raise outcome.error
-            self.kept.on_result(outcome)
+            self.inference.kept.on_result(outcome)
             self.tries.on_result(outcome.step.name)
-            self.reruns.on_result(first_generation(outcome.step.name), outcome.step.value)
+            self.inference.items.on_result(first_generation(outcome.step.name), outcome.step.value)
         if call is None and isinstance(outcome, Write):
             self._nested_results[outcome.step.name] = outcome
         return outcome.step.value
@@ -348,7 +341,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
     def _on_call(self, label: str) -> None:
         self.tries.on_call(label, self.scopes.names.callers.current())
         if step_scope.get() is None:
-            self.tries.items.on_call(label)
+            self.inference.items.on_call(label)
         self.reach(label)
 
     def reach(self, label: str) -> None:
@@ -460,9 +453,11 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             self._path.on_error()
         if will_retry:
             return
-        self._blamed = [] if self._run.fatal_error else self.tries.blamed_for(error)
+        self._blamed = (
+            [] if self._run.fatal_error else self.tries.blamed_for(error, self.inference.items)
+        )
         if not self._run.fatal_error:
-            self.reruns.store({first_generation(one.step) for one in self._blamed})
+            self.inference.items.on_death({first_generation(one.step) for one in self._blamed})
         command = f"taskmesh retry {self._run.assigned.task_id}"
         for final in self._blamed[:MAX_LOGGED_STEPS]:
             logger.warning(

@@ -11,11 +11,11 @@ import re
 from collections import deque
 from collections.abc import Iterable
 from contextvars import ContextVar
-from enum import Enum, auto
 from types import FrameType, FunctionType, ModuleType
 from typing import Any
 
 from ..introspection import module_of
+from .interface import Handler, UndoPlan
 
 MAX_OBJECTS, MAX_DEPTH = 50_000, 8
 #: Their objects are not clients, and their frames hold none of the handler's locks.
@@ -32,16 +32,18 @@ CLOSING_METHODS = ("close", "aclose", "__exit__", "__aexit__")
 LOCKING_CALL = re.compile(r"(?i)(?<![bc])lock|acquire|release|begin|commit|rollback|execute|enter_")
 
 
-class Plan(Enum):
-    #: No undo uses anything that unwinding could close.
-    UNWIND = auto()
-    #: The handler appears to hold only what its undos use.
-    PAUSE = auto()
-    #: The handler is paused until an undo stalls.
-    WATCH = auto()
+def plan_undos(undos: list[Any], stack: Iterable[FrameType], has_hung: bool) -> UndoPlan:
+    if not (clients := _clients_of(undos)):
+        return UndoPlan(Handler.UNWIND)
+    if has_hung:
+        return UndoPlan(Handler.WATCH)  # The handler may hold more than it appears to.
+    needs_loop = any(_has_method(one, "aclose", "__aexit__") for one in clients.values())
+    if _holds_more(clients, stack):
+        return UndoPlan(Handler.WATCH, needs_loop=needs_loop)
+    return UndoPlan(Handler.PAUSE, any(_has_method(one, "rollback") for one in clients.values()))
 
 
-def clients_of(undos: Iterable[Any]) -> dict[int, Any]:
+def _clients_of(undos: Iterable[Any]) -> dict[int, Any]:
     """The objects that the functions can reach and that can be closed, by identity."""
     names: set[str] = set()
     found = deque((one, 0) for one in undos)
@@ -52,27 +54,24 @@ def clients_of(undos: Iterable[Any]) -> dict[int, Any]:
             seen[id(value)] = value
             if depth < MAX_DEPTH:
                 found += ((one, depth + 1) for one in _parts_of(value, names))
-    return {key: one for key, one in seen.items() if has_method(one, *CLOSING_METHODS)}
+    return {key: one for key, one in seen.items() if _has_method(one, *CLOSING_METHODS)}
 
 
-def plan_for(clients: dict[int, Any], stack: Iterable[FrameType]) -> Plan:
-    if not clients:
-        return Plan.UNWIND
+def _holds_more(clients: dict[int, Any], stack: Iterable[FrameType]) -> bool:
     frames = [one for one in stack if not module_of(one).startswith(SKIPPED_MODULES)]
     values = [one for frame in frames for one in frame.f_locals.values()]
-    opened = {id(one) for one in values if has_method(one, *CLOSING_METHODS)}
-    connections = {id(one) for one in values if has_method(one, "rollback")}
+    opened = {id(one) for one in values if _has_method(one, *CLOSING_METHODS)}
+    connections = {id(one) for one in values if _has_method(one, "rollback")}
     if connections and connections <= clients.keys():
         # A connection does not wait for its own locks, and may be bound to its thread.
-        return Plan.PAUSE
+        return False
     codes = {frame.f_code for frame in frames}
     blocks = sum(code.co_code[::2].count(dis.opmap["WITH_EXCEPT_START"]) for code in codes)
     takes_lock = any(LOCKING_CALL.search(name) for code in codes for name in code.co_names)
-    holds_more = takes_lock or blocks > len(opened) or not opened <= clients.keys()
-    return Plan.WATCH if holds_more else Plan.PAUSE
+    return takes_lock or blocks > len(opened) or not opened <= clients.keys()
 
 
-def has_method(value: Any, *names: str) -> bool:
+def _has_method(value: Any, *names: str) -> bool:
     kind = type(value)
     if str(kind.__module__).startswith((*SKIPPED_MODULES, "builtins")):
         return False

@@ -9,15 +9,14 @@ import json
 import re
 from collections import defaultdict
 from collections.abc import Iterator
-from functools import cached_property
 from typing import Any, NamedTuple
 
 from ...errors import StaleResultError
 from ..run import Run
 from ..step_log import RESERVED_PREFIX, StepLog, Stored, Write
-from .fingerprints import inputs_of
-from .notices import Notices
-from .undo_record import ROLLED_BACK_PREFIX, UndoRecord, first_generation
+from ..workflow.notices import add_notice
+from ..workflow.undo_record import ROLLED_BACK_PREFIX, UndoRecord, first_generation
+from .interface import StaleResults
 
 #: A run has found a stale result. Once the task has rolled back, a retry accepts all of them.
 STALE_MARKER = f"{RESERVED_PREFIX}stale"
@@ -54,11 +53,11 @@ class IdIndex:
         return None
 
 
-class KeptResults:
+class KeptResults(StaleResults):
     """Hold the run's lock."""
 
-    def __init__(self, run: Run, log: StepLog, record: UndoRecord, notices: Notices) -> None:
-        self._run, self._log, self._record, self._notices = run, log, record, notices
+    def __init__(self, run: Run, log: StepLog, record: UndoRecord) -> None:
+        self._run, self._log, self._record = run, log, record
         #: By the stored name of a step that runs again: its undone generations.
         self._redone: dict[str, list[str]] = {}
         self._changed: list[Undone] = []
@@ -68,27 +67,21 @@ class KeptResults:
         self._children: dict[str, tuple[str, float]] = {}
         self._has_candidate = self._has_reported = False
 
-    def on_step(self, name: str, undone: list[str], function: Any) -> None:
+    def on_step(self, name: str, undone: list[str]) -> None:
         if undone and not self._record.is_rolling_back:
             self._redone[name] = undone
-        inputs = inputs_of(function) if self._changed else []
-        if inputs and all(type(one) is str and one in self._task_values for one in inputs):
-            self._independent.add(name)
 
-    def on_child(
-        self, type: str, data: str, position: float, has_key: bool, step: str | None
-    ) -> None:
-        """A child without a key was recognized by its data, so that has not changed.
-
+    def on_child(self, type: str, data: str | None, position: float, step: str | None) -> None:
+        """:param data: None without a key, as that child was recognized by its unchanged data
         :param step: the name under which `invoke` stores its result
         """
-        if has_key and self._changed and (source := self._new_ids.source_of(data, position)):
+        if data and self._changed and (source := self._new_ids.source_of(data, position)):
             # The existing child has received the old ID.
             self._require_accepted(f'a child of type "{type}"', source, source)
         if step and self._changed:
             self._children[step] = type, position
-            self._independent.update([] if has_key else [step])
-        elif has_key:
+            self._independent.update([] if data else [step])
+        elif data:
             self._report_if_kept(type, position)
 
     def on_result(self, outcome: Stored | Write) -> None:
@@ -112,10 +105,6 @@ class KeptResults:
         for undone in self._changed:
             if _covers(undone, position):
                 self._stop(f'a child of type "{type}"', undone.step, undone.step, can_keep=False)
-
-    @cached_property
-    def _task_values(self) -> set[str]:
-        return {self._run.assigned.task_id, *_leaves(_parsed(self._run.assigned.data))}
 
     def _require_accepted(self, subject: str, source: str, start: str) -> None:
         if not self._log.precedes(STALE_MARKER, ROLLED_BACK_PREFIX):
@@ -142,7 +131,7 @@ class KeptResults:
 
     def _report(self, subject: str) -> None:
         self._has_candidate = True
-        self._has_reported = self._has_reported or self._notices.add("kept-result", subject)
+        self._has_reported = self._has_reported or add_notice(self._log, "kept-result", subject)
 
 
 def _covers(undone: Undone, position: float) -> bool:

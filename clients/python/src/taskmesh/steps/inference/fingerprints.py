@@ -34,23 +34,13 @@ class Fingerprint(NamedTuple):
 
 
 def fingerprint(inputs: Iterable[Any]) -> Fingerprint:
-    leaves = _all_leaves(inputs)
-    values = digest("\0".join(text for text, _ in leaves)) if leaves else ""
-    return Fingerprint(values, tuple(digest(text) for text, is_id in leaves if is_id))
-
-
-def texts_of(inputs: Iterable[Any]) -> list[str]:
-    """The simple values themselves."""
-    return [text for text, _ in _all_leaves(inputs)]
-
-
-def _all_leaves(inputs: Iterable[Any]) -> list[tuple[str, bool]]:
     leaves: list[tuple[str, bool]] = []
     for value in islice(inputs, MAX_PARTS):
         # Another thread may be changing a container, or an integer may be too long to print.
         with suppress(RuntimeError, ValueError):
             leaves += islice(_leaves(value, MAX_DEPTH, True), MAX_LEAVES)
-    return leaves
+    values = digest("\0".join(text for text, _ in leaves)) if leaves else ""
+    return Fingerprint(values, tuple(digest(text) for text, is_id in leaves if is_id))
 
 
 def describe(function: Any) -> tuple[str, str, str]:

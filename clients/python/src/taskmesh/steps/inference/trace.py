@@ -1,177 +1,77 @@
-"""Keeps the numbers of repeated names after a retry of the failed steps.
-
-If `load#3` now succeeds, its item makes calls that the dead run had skipped. Such a call is renamed,
-as in `send@load#3`, so that it does not take the number of the next item's call. To recognize it,
-a dying run stores the calls that have followed its errors.
-"""
+"""Aligns the calls of this run with those of a dead one."""
 
 from __future__ import annotations
 
 import json
-import re
 import shlex
 from collections import Counter, defaultdict
-from collections.abc import Callable
-from dataclasses import astuple
+from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 from ...gen.steps_pb2 import STEP_KIND_EVENT
 from ..replay.branches import digest
 from ..run import Run
-from ..step_log import FAILED_PREFIX, RERUN_PREFIX, RESERVED_PREFIX, StepLog, try_id
-from .call_sites import call_site
-from .callers import Caller
-from .child_waits import first_marker_of
+from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, StepLog, try_id
+from ..workflow.child_waits import first_marker_of
+from ..workflow.undo_record import UndoRecord
+from .actors import Actor
+from .call_sites import UNKNOWN_LOOP, CallSite
 from .fingerprints import describe, fingerprint
 from .item_errors import stem_of
-from .later_loops import LaterLoops
-from .traced import Place, Traced
+from .matching import is_constant
 
-TRACE_PREFIX = f"{RESERVED_PREFIX}trace:"
 #: Holds a decision that rests on the source, which a deploy may change.
 ALIGNED_PREFIX = f"{RESERVED_PREFIX}aligned:"
-#: Keeps a marker below the size limit of a step.
-MAX_CALLS_PER_MARKER = 150
 #: Such an ID may be a count, as in `step("report", len(failed))`.
 SMALL_NUMBERS = frozenset(fingerprint([number]).ids[0] for number in range(100))
 
 
-#: `UndoRecord.safe_remedy`.
-Remedy = Callable[[str, str], str]
+@dataclass(eq=False)
+class Traced:
+    """The marker stores the fields in this order."""
+
+    kind: int
+    name: str
+    #: Among the calls of its name, in call order.
+    ordinal: int
+    stored_name: str
+    #: As in `Identity`.
+    values: str
+    ids: str
+    has_failed: bool = False
+    is_blamed: bool = False
+    #: Whether it has failed without parallel branches.
+    is_sequential: bool = False
+    #: As in `CallSite`.
+    lines: list[str] = field(default_factory=list)
+    loops: list[str] = field(default_factory=list)
 
 
-class Reruns:
-    """Sees the handler's own calls. Hold the run's lock."""
-
-    def __init__(self, run: Run, log: StepLog, safe_remedy: Remedy) -> None:
-        self._run, self._log = run, log
-        self._counts: Counter[tuple[int, str]] = Counter()
-        #: The arguments of a call are only digested once there has been an error.
-        self._open: dict[str, tuple[int, str, int, Any]] = {}
-        self._calls: list[Traced] = []
-        self._by_name: dict[str, Traced] = {}
-        self._traces: list[Trace] = []
-        markers, since = [one for _, one in log.with_prefix(TRACE_PREFIX)], -1
-        for _, rerun in log.with_prefix(RERUN_PREFIX):
-            steps = [one.step for one in markers if since < one.position < rerun.position]
-            parts = [json.loads(one.value) for one in steps if one.fence == steps[-1].fence]
-            calls = [Traced(*one) for part in parts for one in part]
-            self._traces += [Trace(run, log, rerun.position, calls, safe_remedy)] if calls else []
-            since = rerun.position
-
-    @property
-    def has_any(self) -> bool:
-        return self._log.last_rerun >= 0
-
-    def trace_around(self, position: float) -> Trace | None:
-        return next((one for one in self._traces if one.covers(position)), None)
-
-    def rename(
-        self, kind: int, name: str, function: Any, caller: Caller, is_shared: bool
-    ) -> tuple[str, list[str]]:
-        """Each trace has the names that the earlier ones have given.
-
-        Also returns the stored names of the calls that only the errors had led to.
-        """
-        passed: list[Traced] = []
-        if self._traces:
-            place = self._place_of(caller, name)
-            is_shared |= caller.is_job and not place.is_sequential
-            for trace in self._traces:
-                name = trace.rename(kind, name, function, place, is_shared, passed)
-            self._counts.update((kind, one.name) for one in passed)
-        return name, [one.stored_name for one in passed]
-
-    def before_new_call(self, caller: Caller) -> None:
-        for trace in self._traces:
-            if name := trace.loops.unproven_step(self._place_of(caller)):
-                trace.stop(name)
-
-    def on_call(self, kind: int, name: str, stored_name: str, function: Any) -> None:
-        self._counts[kind, name] += 1
-        call = kind, name, self._counts[kind, name], function
-        if self._calls:
-            self._add(stored_name, *call)
-        else:
-            self._open[stored_name] = call
-
-    def check(
-        self,
-        kind: int,
-        name: str,
-        stored_name: str,
-        function: Any,
-        caller: Caller,
-        is_renamed: bool,
-    ) -> None:
-        """:param name: the one that the handler has given"""
-        if not self._traces:
-            return
-        place = self._place_of(caller, name)
-        for trace in self._traces:
-            if not trace.loops.admits(kind, name, stored_name, function, place, is_renamed):
-                trace.stop(name)
-
-    def on_unique_call(self, kind: int, name: str, inputs: Any, caller: Caller) -> None:
-        """It is never renamed, but has a place among the calls. Its inputs count if it had failed."""
-        self.rename(kind, name, None, caller, is_shared=False)
-        has_failed = any(name in trace.failed for trace in self._traces)
-        self.check(kind, name, name, [inputs] if has_failed else None, caller, is_renamed=False)
-        self.on_call(kind, name, name, None)
-
-    def on_result(self, step: str, text: str) -> None:
-        self._open.pop(step, None)
-        for trace in self._traces:
-            trace.on_result(step, text)
-
-    def on_error(self, step: str, caller: Caller) -> None:
-        if step in self._open:
-            self._add(step, *self._open.pop(step))
-        if call := self._by_name.get(step):
-            call.has_failed, call.is_sequential = True, self._place_of(caller).is_sequential
-
-    def on_failed_children(self, wait: str, caller: Caller) -> None:
-        """A retry runs them again, whatever the task dies of."""
-        self.on_error(wait, caller)
-        self._by_name[wait].is_blamed = True
-
-    def store(self, blamed: set[str]) -> None:
-        """The task dies of the errors of these steps."""
-        calls: list[tuple[Any, ...]] = []
-        for call in self._calls:
-            call.is_blamed |= call.has_failed and call.stored_name in blamed
-            if calls or call.is_blamed:
-                calls.append(astuple(call))
-        for start in range(0, len(calls), MAX_CALLS_PER_MARKER):
-            self._log.append_json(TRACE_PREFIX, calls[start : start + MAX_CALLS_PER_MARKER])
-
-    def _place_of(self, caller: Caller, name: str = "") -> Place:
-        site = call_site(self._run)
-        if self._run.owner is None and any(one.is_job for one in caller.lineage()):
-            # Whether the jobs of a pool overlap differs between runs.
-            # One function can serve several loops, which then start with different steps.
-            word = re.split(r"[\W\d_]", caller.first_name or name)[0]
-            return Place(site, caller, False, [(caller.code, word)])
-        group = [] if caller.is_sequential else [caller.group]
-        return Place(site, caller, caller.is_sequential, [*site.loops, *group])
-
-    def _add(self, stored_name: str, kind: int, name: str, ordinal: int, function: Any) -> None:
-        call = Traced(kind, name, ordinal, stored_name, *describe(function)[:2])
-        _, call.lines, call.loops = call_site(self._run)
-        self._calls.append(call)
-        self._by_name[stored_name] = call
+class Place(NamedTuple):
+    site: CallSite
+    caller: Actor
+    is_sequential: bool
+    #: Those of its site, outermost first, and then its parallel group.
+    loops: list[object]
 
 
 class Trace:
     """The calls of one dead run, from its first failed step on."""
 
     def __init__(
-        self, run: Run, log: StepLog, position: int, calls: list[Traced], safe_remedy: Remedy
+        self, run: Run, log: StepLog, position: int, calls: list[Traced], undos: UndoRecord
     ) -> None:
-        self._safe_remedy = safe_remedy
+        self._undos = undos
         self._run, self._log, self._position, self._calls = run, log, position, calls
-        self.loops = LaterLoops(calls)
+        self._by_stored_name = {(one.kind, one.stored_name): one for one in calls}
+        #: The loops around the retried steps, and the innermost one of each.
+        self._enclosing: set[object] = set()
+        self._retried_loops: set[object] = set()
+        #: The later loops that are running, and have taken records.
+        self._later_loops: set[object] = set()
+        #: The names that were not renamed, because they appeared to be distinct.
+        self._distinct: set[tuple[int, str]] = set()
         #: The calls of this run, including the renamed ones.
         self._seen: Counter[tuple[object, ...]] = Counter()
         #: The indexes of the latest call that this run has made again, and of the latest failed one.
@@ -216,24 +116,27 @@ class Trace:
         for _ in range(count):
             self._counts[kind, name] += 1
             passed.append(self._calls[self._indexes[kind, name, self._counts[kind, name]]])
-        if step:
-            return f"{name}@{step}"
         index = self._indexes.get((kind, name, self._counts[kind, name] + 1))
-        if index is not None and self._item and index > self._item[1]:
+        recorded = None if index is None else self._calls[index]
+        if (kind, name) in self._distinct:
+            self.stop(name)
+        if not step and index is not None and self._item and index > self._item[1]:
+            step = self._item[0]
+        if step and self._may_rename(recorded, step, function, place):
             if kind == STEP_KIND_EVENT:
                 self.stop(name)
-            return f"{name}@{self._item[0]}"
-        recorded = None if index is None else self._calls[index]
+            return f"{name}@{step}"
         # In the retried loop itself, the order shows when another item has started.
         is_other_item = (
             place.is_sequential
-            and self.loops.is_retried(place.loops)
+            and not self._retried_loops.isdisjoint(place.loops)
             and self._latest >= self._indexes_after[self._calls[self._retried]]
         )
         if (
             function
             and not (is_shared or is_other_item)
             and (step := self._added_by(name, function, recorded))
+            and self._may_rename(recorded, step, function, place)
         ):
             is_in_loop = place.site.loops and place.is_sequential
             if index is not None and is_in_loop and not self._item:
@@ -252,8 +155,47 @@ class Trace:
                 self._item = None
         return name
 
+    def _may_rename(self, call: Traced | None, step: str, function: Any, place: Place) -> bool:
+        """A distinct name keeps its record, whatever its position and arguments are now."""
+        if call is None or self._is_repeated(call) or self._is_repeated(self.failed[step]):
+            return True
+        is_literal = place.loops and is_constant(call.name, place.caller)
+        if is_literal and (function is None or describe(function)[0] != call.values):
+            return True
+        if self._has_started(f"{call.name}@{step}"):
+            return True  # An earlier release has renamed it.
+        if place.loops:
+            self._distinct.add((call.kind, call.name))
+        return False
+
+    def _is_repeated(self, call: Traced) -> bool:
+        return call.ordinal > 1 or (call.kind, call.name, 2) in self._indexes
+
+    def _has_started(self, step: str) -> bool:
+        return self._log.has(step) or self._log.has(FAILED_PREFIX + try_id(step, 1))
+
+    def check_growth(self, kind: int, name: str, stored: str, function: Any, place: Place) -> None:
+        """Stops a later loop that adds a number to a name, unless its arguments show a new item."""
+        self._later_loops.intersection_update(place.loops)
+        recorded = self._by_stored_name.get((kind, stored))
+        if recorded and recorded.is_blamed:
+            self._enclosing |= set(place.loops) - {UNKNOWN_LOOP}
+            self._retried_loops |= set(place.loops[-1:]) - {UNKNOWN_LOOP}
+        elif recorded and self._retried_loops.isdisjoint(place.loops):
+            self._later_loops |= set(place.loops) - self._enclosing
+        elif function and self._later_loops and name in self._ids_ahead:
+            values, text, _ = describe(function)
+            ids = set(text.split()) - self._ids_ahead[name].keys()
+            is_new = bool(place.caller.owner.ids or ids & self._retried_ids.keys())
+            # If the retried items were the last ones, the others have kept their numbers.
+            is_new |= not self._next_item and all(
+                (one.name, one.values) != (name, values) for one in self._calls
+            )
+            if not (is_new or self._has_started(stored) or self._undos.is_rolling_back):
+                self.stop(name)
+            self._later_loops.clear()
+
     def on_result(self, step: str, text: str) -> None:
-        self.loops.on_result(step, text)
         if failed := self.failed.get(step) or self.failed.get(step.partition("@")[2]):
             for id in (*failed.ids.split(), *fingerprint([json.loads(text or "null")]).ids):
                 self._retried_ids[id] = failed.stored_name
@@ -285,7 +227,7 @@ class Trace:
             if index >= end or not (failed.loops and failed.loops[-1] in call.loops):
                 break
             count, overtaken = count + 1, overtaken + (index < self._latest)
-        is_in_item = self._latest < end and self.loops.is_retried(place.loops)
+        is_in_item = self._latest < end and not self._retried_loops.isdisjoint(place.loops)
         is_taken = (kind, name, first + overtaken) in self._indexes
         return overtaken, failed.stored_name if is_in_item and is_taken else None
 
@@ -301,10 +243,9 @@ class Trace:
         if recorded is None:
             return None
         ids, ahead = text.split(), self._ids_ahead[name]
-        is_repeated = recorded.ordinal > 1 or (recorded.kind, name, 2) in self._indexes
         lost = set(recorded.ids.split()).difference(ids)
         kept = set(recorded.ids.split()).intersection(ids).difference(self._retried_ids)
-        may_be_count = not is_repeated or (bool(kept) and lost <= SMALL_NUMBERS)
+        may_be_count = not self._is_repeated(recorded) or (bool(kept) and lost <= SMALL_NUMBERS)
         for id in ids if lost else ():
             is_evidence = not ahead[id] and not (may_be_count and id in SMALL_NUMBERS)
             if is_evidence and id in self._retried_ids:
@@ -333,6 +274,6 @@ class Trace:
         remedy = f"To repeat all steps since the first failure, run `{command}`"
         self._run.diverge(
             f"the retried steps have added a call of {name!r}, which may take the record of "
-            f"another item. {self._safe_remedy(remedy, first)}. "
+            f"another item. {self._undos.safe_remedy(remedy, first)}. "
             f"For new tasks, put the item's ID in the {identifier}"
         )

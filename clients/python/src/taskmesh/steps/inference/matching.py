@@ -18,7 +18,7 @@ from types import CodeType
 from ..introspection import is_sdk_frame
 from ..replay.branches import digest
 from ..step_options import Step
-from .callers import Caller, Callers
+from .actors import Actor, Actors
 from .fingerprints import describe
 from .identities import Identity
 
@@ -31,19 +31,19 @@ Key = tuple[str, ...]
 class RecordedName:
     """The calls of one name in one scope. Hold the run's lock."""
 
-    def __init__(self, callers: Callers, is_rerun: bool) -> None:
+    def __init__(self, callers: Actors, is_rerun: bool) -> None:
         self._callers, self._is_rerun = callers, is_rerun
         self.calls: dict[int, Identity] = {}
         self.is_shared = False
         #: The lowest number that may be free, and the same among those without an identity.
         self.next_number = self.next_new_number = 1
         #: Who has made the latest call, and when.
-        self.latest: tuple[Caller, float] | None = None
+        self.latest: tuple[Actor, float] | None = None
         self._unclaimed: defaultdict[Key, dict[Identity, None]] = defaultdict(dict)
         #: How many calls have each key, including the claimed and the new ones.
         self._counts: Counter[Key] = Counter()
         #: The recorded calls that went to a call with another path or other values.
-        self._guesses: dict[Key, tuple[Identity, Caller]] = {}
+        self._guesses: dict[Key, tuple[Identity, Actor]] = {}
         self._recorded_ids: set[str] = set()
         self._recorded_values: set[str] = set()
         self._recorded_paths: set[str] = set()
@@ -62,14 +62,14 @@ class RecordedName:
     def add_new(self, call: Identity) -> None:
         self._counts.update(_keys_of(call))
 
-    def claim(self, recorded: Identity, call: Identity, caller: Caller) -> None:
+    def claim(self, recorded: Identity, call: Identity, caller: Actor) -> None:
         for key in _keys_of(recorded):
             self._unclaimed[key].pop(recorded, None)
         self._has_stable_ids |= self.shares_item(recorded, call)
         if (key := _owner_key(recorded, caller)) != _owner_key(call, caller):
             self._guesses[key] = recorded, caller
 
-    def misassigned(self, call: Identity, caller: Caller) -> Identity | None:
+    def misassigned(self, call: Identity, caller: Actor) -> Identity | None:
         """The record of this call, if another caller has received it."""
         recorded, taker = self._guesses.get(_owner_key(call, caller), (None, None))
         return None if taker is caller and not self._is_rerun else recorded
@@ -81,7 +81,7 @@ class RecordedName:
             return own[:1] == other[:1]
         return any(id in other and self._counts["id", id] < self._counts["any",] for id in own)
 
-    def has_changed_worker(self, call: Identity, caller: Caller) -> bool:
+    def has_changed_worker(self, call: Identity, caller: Actor) -> bool:
         """Whether the record shows a pool: another caller of the same function had this item."""
         code, own = caller.owner.code, next(self._with("path", call.path), None)
         if code is None or (own and own.values == call.values):
@@ -109,7 +109,7 @@ class RecordedName:
     def exact(self, call: Identity) -> Identity | None:
         return next(self._with("exact", call.values, call.cause, call.path), None)
 
-    def find(self, call: Identity, caller: Caller, is_in_order: bool) -> Identity | None:
+    def find(self, call: Identity, caller: Actor, is_in_order: bool) -> Identity | None:
         """:param is_in_order: whether the replay has repeated the recorded order so far"""
         if caller.is_pooled:
             return self.exact(call) or next(self._for_pool(call, caller, is_in_order), None)
@@ -123,13 +123,13 @@ class RecordedName:
             return False
         return recorded.values != call.values or self._counts["values", call.values] > 1
 
-    def orphans(self, caller: Caller) -> list[Identity]:
+    def orphans(self, caller: Actor) -> list[Identity]:
         """The unclaimed calls that no other caller is known to own."""
         if caller.owner.code in self._callers.recognized or self._counts["path", caller.path]:
             return []
         return [one for one in self._with("any") if not self.is_foreign(one, caller)]
 
-    def is_foreign(self, recorded: Identity, caller: Caller) -> bool:
+    def is_foreign(self, recorded: Identity, caller: Actor) -> bool:
         if recorded.path == caller.path:
             return False
         has_owner = recorded.path in self._callers.by_path
@@ -138,7 +138,7 @@ class RecordedName:
         # A deploy may have moved the call into a new task.
         return has_owner and not caller.path.startswith(recorded.path)
 
-    def is_other_call(self, recorded: Identity, call: Identity, caller: Caller) -> bool:
+    def is_other_call(self, recorded: Identity, call: Identity, caller: Actor) -> bool:
         """Whether there is evidence that a name with one caller so far has a second one.
 
         A name that the program computes may hold an item's ID, and is then unique.
@@ -160,7 +160,7 @@ class RecordedName:
         has_own_item = not set(caller.owner.ids).isdisjoint(call.ids.split())
         return is_sibling and ((differs and has_own_item) or _follows_sibling(recorded, call))
 
-    def _is_added_item(self, call: Identity, caller: Caller) -> bool:
+    def _is_added_item(self, call: Identity, caller: Actor) -> bool:
         """Whether the other steps of its `gather` show that recorded calls keep their IDs."""
         if (batch := caller.batch) is None:
             return False
@@ -169,7 +169,7 @@ class RecordedName:
                 batch.stable.add((call.name, shape))
         return (call.name, call.shape) in batch.stable and call.ids not in self._recorded_ids
 
-    def _for_item(self, call: Identity, caller: Caller) -> Iterator[Identity]:
+    def _for_item(self, call: Identity, caller: Actor) -> Iterator[Identity]:
         if caller.is_bare:
             yield from self._with("values path", call.values, call.path)
             yield from self._with("ids path", call.ids, call.path)
@@ -185,7 +185,7 @@ class RecordedName:
         if call.seat:
             yield from self._with("seat", call.seat)
 
-    def _for_pool(self, call: Identity, caller: Caller, is_in_order: bool) -> Iterator[Identity]:
+    def _for_pool(self, call: Identity, caller: Actor, is_in_order: bool) -> Iterator[Identity]:
         yield from self._with("values cause", call.values, call.cause)
         # The only call of a name shows nothing about which values are constant.
         if len(self.calls) > 1 or _has_item(call, caller):
@@ -243,7 +243,7 @@ def _keys_of(call: Identity) -> list[Key]:
     ]
 
 
-def _owner_key(call: Identity, caller: Caller) -> Key:
+def _owner_key(call: Identity, caller: Actor) -> Key:
     return (call.ids,) if caller.is_pooled else (call.ids, call.path)
 
 
@@ -265,19 +265,19 @@ def _names_an_id(call: Identity) -> bool:
     return not set(call.ids.split()).isdisjoint(map(digest, parts))
 
 
-def _has_item(call: Identity, caller: Caller) -> bool:
+def _has_item(call: Identity, caller: Actor) -> bool:
     """Whether a pool's call has an ID that may differ between its items."""
     fixed = {*map(digest, _constants(caller)), *caller.owner.ids}
     return not fixed.issuperset(call.ids.split())
 
 
-def is_constant(name: str, caller: Caller) -> bool:
+def is_constant(name: str, caller: Actor) -> bool:
     # Python interns a literal that looks like an identifier, wherever it is defined.
     is_interned = len(name) > 1 and sys.intern(name[0] + name[1:]) is name
     return is_interned or name in _constants(caller)
 
 
-def _constants(caller: Caller) -> set[str]:
+def _constants(caller: Actor) -> set[str]:
     """The strings that the calling code has as literals or in global variables."""
     found = list(caller.owner.code.co_consts if caller.owner.code else ())
     for frame, _ in traceback.walk_stack(None):

@@ -19,7 +19,7 @@ from ..run import Run, current_branch
 from .worker_loops import MAX_CACHED_FUNCTIONS, has_loop
 
 LOOPS = ast.For | ast.AsyncFor | ast.While | ast.ListComp | ast.SetComp | ast.DictComp
-ENTRY_MODULES = ("asyncio.events", "concurrent.futures.thread", f"{__package__}.scopes")
+ENTRY_MODULES = ("asyncio.events", "concurrent.futures.thread", "taskmesh.steps.workflow.scopes")
 #: Stands for the loops of a function whose source is not available.
 UNKNOWN_LOOP = "?"
 MAX_CACHED_FILES = 64

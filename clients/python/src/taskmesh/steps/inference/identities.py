@@ -6,6 +6,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 
 from ..replay.call_record import CallRecord
+from ..workflow.names import numbered
 
 
 @dataclass(eq=False)
@@ -17,7 +18,7 @@ class Identity:
     name: str
     #: 2 for `name#2`.
     number: int
-    #: As in `Caller`.
+    #: As in `Actor`.
     path: str
     seat: str
     cause: str
@@ -57,7 +58,3 @@ class Identities:
     def _index(self, one: Identity) -> None:
         self.by_step[one.step][one.kind, one.name, one.number] = one
         self.paths.add(one.path)
-
-
-def numbered(name: str, number: int) -> str:
-    return name if number == 1 else f"{name}#{number}"

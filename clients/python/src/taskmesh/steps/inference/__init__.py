@@ -1,0 +1,1 @@
+"""Guesses what a workflow has not declared. The engine imports only `interface`."""
