@@ -1,24 +1,25 @@
 """A worker for orders: reserve, charge, wait for approval, ship."""
 
 from datetime import timedelta
+from functools import partial
 
-from taskmesh import App, current_task
+from taskmesh import App, NonRetryableError, Step, current_task
 
 app = App()
 
 
-def call(action: str, item: str, idempotency_key: str) -> str:
+def call(action: str, subject: str) -> str:
     """Replace this with calls to your services. The key lets them detect a repeated call."""
-    print(action, item, flush=True)
-    return f"{action}-{idempotency_key}"
+    print(action, subject, flush=True)
+    return f"{action}-{current_task().idempotency_key}"
 
 
 @app.workflow
 def order(item: str) -> dict[str, str]:
     ctx = current_task()
-    ctx.step("reserve", call, "reserve", item, ctx.id)
-    payment = ctx.step("charge", call, "charge", item, ctx.id)
-    approved = ctx.wait_for_event("approval", timeout=timedelta(days=1))
-    if approved is not True:
-        return {"payment": payment, "refund": ctx.step("refund", call, "refund", item, ctx.id)}
-    return {"payment": payment, "parcel": ctx.step("ship", call, "ship", item, ctx.id)}
+    ctx.step(Step("reserve", undo=partial(call, "release")), call, "reserve", item)
+    payment = ctx.step(Step("charge", undo=partial(call, "refund")), call, "charge", item)
+    if ctx.wait_for_event("approval", timeout=timedelta(days=1)) is not True:
+        raise NonRetryableError("the order was not approved")
+    parcel = ctx.step(Step("ship", undo=partial(call, "recall")), call, "ship", item)
+    return {"payment": payment, "parcel": parcel}

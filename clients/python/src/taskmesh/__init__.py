@@ -23,6 +23,7 @@ from .errors import (
     TimedOutError,
     UnavailableError,
     UndoFailedError,
+    UnstorableResultError,
 )
 from .listing import Listing
 from .steps.current_task import CurrentTask, current_task
@@ -96,6 +97,7 @@ __all__ = [
     "Tls",
     "UnavailableError",
     "UndoFailedError",
+    "UnstorableResultError",
     "Watch",
     "Worker",
     "current_task",

@@ -74,6 +74,10 @@ class StaleResultError(NonRetryableError):
     """A kept result holds a value of a step that was undone. It fails the task, even if caught."""
 
 
+class UnstorableResultError(NonRetryableError):
+    """A step has taken effect, but its result cannot be stored. A workflow cannot catch it."""
+
+
 class ChildFailedError(Exception):
     """The child of an `invoke` has finished without a result. Every replay raises this again."""
 

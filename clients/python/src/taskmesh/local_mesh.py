@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import threading
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from typing import Any
 
@@ -179,7 +179,8 @@ class LocalMesh(Connection):
         while stored.status not in FINISHED:
             with self._attempt(task, stored, steps) as current:
                 try:
-                    stored.result = result_of(task, task._call(current))
+                    with steps.attempt() if steps else nullcontext():
+                        stored.result = result_of(task, task._call(current))
                 except Exception as error:
                     if steps and not current.will_retry(error):
                         block_on(steps.roll_back(Mode.BLOCKING))
@@ -190,7 +191,8 @@ class LocalMesh(Connection):
         while stored.status not in FINISHED:
             with self._attempt(task, stored, steps) as current:
                 try:
-                    stored.result = result_of(task, await task._acall(current))
+                    with steps.attempt() if steps else nullcontext():
+                        stored.result = result_of(task, await task._acall(current))
                 except Exception as error:
                     if steps and not current.will_retry(error):
                         await steps.roll_back(Mode.ASYNC)

@@ -110,8 +110,10 @@ def _is_equivalent(sent: Any, restored: Any) -> bool:
     if any(isinstance(sent, kind) and isinstance(restored, kind) for kind in (*families, datetime)):
         return True
     # Pydantic makes Page[int] a subclass of Page.
-    generic = getattr(restored, "__pydantic_generic_metadata__", {})
-    return generic.get("origin") is type(sent)
+    return any(
+        getattr(one, "__pydantic_generic_metadata__", {}).get("origin") is type(other)
+        for one, other in ((restored, sent), (sent, restored))
+    )
 
 
 def _is_equal(sent: Any, restored: Any, exact: bool) -> bool:

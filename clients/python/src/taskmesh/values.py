@@ -92,10 +92,26 @@ def json_of(value: Any, path: str = "data", style: ModelStyle = COMPLETE) -> str
         text = _encode(_plain(value, path, style))
         text.encode()
     except RecursionError:
-        raise ValueError(f"{path} contains itself or is nested too deeply") from None
+        raise ValueError(_recursion_in(value, path)) from None
     except UnicodeEncodeError:
         raise ValueError(f"{path} contains invalid Unicode; send it as bytes") from None
     return text
+
+
+def _recursion_in(value: Any, path: str) -> str:
+    """Describes a value that has exhausted the stack."""
+    stack, seen = [(value, path, dict[int, str]())], set()
+    while stack:
+        part, at, ancestors = stack.pop()
+        if id(part) in ancestors:
+            return f"{ancestors[id(part)]} contains itself at {at}; remove that cycle"
+        if id(part) not in seen and len(ancestors) < sys.getrecursionlimit():
+            seen.add(id(part))
+            is_record = dataclasses.is_dataclass(part) or is_model(type(part))
+            entries = _entries(getattr(part, "__dict__", {}) if is_record else part)
+            ancestors = ancestors | {id(part): at}
+            stack += [(item, f"{at}.{key}", ancestors) for key, item in entries]
+    return f"{path} contains itself or is nested too deeply"
 
 
 def _plain(value: Any, path: str, style: ModelStyle = COMPLETE) -> Any:
@@ -155,6 +171,8 @@ def is_model(kind: type) -> bool:
 def _dump_model(model: Any, path: str, style: ModelStyle) -> Any:
     exclude = _unset_defaults(model) if style.omit_unset else None
     options = {"by_alias": style.by_alias, "round_trip": True, "exclude": exclude or None}
+    # API clients fill fields with values of other types, which pydantic would warn about.
+    options["warnings"] = False
     fields = model.model_dump(**options)
     try:
         dumped = model.model_dump(mode="json", **options)

@@ -604,7 +604,9 @@ class Task(Generic[P, R]):
 
         :raises ChildFailedError: if the child is dead or was cancelled
         """
-        submit = functools.partial(self._undeferred().submit, *args, **kwargs)
+        submit = functools.partial(
+            self._undeferred().with_options(undo=None).submit, *args, **kwargs
+        )
         return invoke(self.app.connection, self.name, self.options, submit)
 
     @overload
@@ -614,7 +616,9 @@ class Task(Generic[P, R]):
     @overload
     async def ainvoke(self, *args: P.args, **kwargs: P.kwargs) -> R: ...
     async def ainvoke(self, *args: Any, **kwargs: Any) -> Any:
-        submit = functools.partial(self._undeferred().asubmit, *args, **kwargs)
+        submit = functools.partial(
+            self._undeferred().with_options(undo=None).asubmit, *args, **kwargs
+        )
         return await ainvoke(self.app.connection, self.name, self.options, submit)
 
     def submission(self, *args: P.args, **kwargs: P.kwargs) -> Submission:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Any
 
 from ..errors import ChildFailedError, NonRetryableError, TaskFailedError
 from ..steps.current_task import current_task, parent_link
 from ..steps.mode import Mode, block_on
-from ..steps.workflow.local_steps import invoked_from
+from ..steps.step_options import Step
+from ..steps.workflow.invoke_record import child_step
+from ..steps.workflow.local_steps import current_invoke, invoked_from
 from ..steps.workflow.skips import Placeholder
 from ..steps.workflow.workflow_family import WorkflowFamily
 from ..transport.connection import Connection
@@ -20,16 +23,17 @@ from .options import Options
 def invoke(
     connection: Connection, type: str, options: Options, submit: Callable[[], Handle[Any]]
 ) -> Any:
-    with _invoking():
+    with _invoking(type, options) as step:
         if family := _family(connection, options):
             child = submit()
             return (
                 child
                 if isinstance(child, Placeholder)
-                else block_on(family.result(type, child.id, Mode.BLOCKING))
+                else block_on(family.result(step, child.id, Mode.BLOCKING))
             )
         with _locally():
-            return submit().result()
+            child = submit()
+            return _with_local_undo(step, child.id, child.result())
 
 
 async def ainvoke(
@@ -38,16 +42,17 @@ async def ainvoke(
     options: Options,
     submit: Callable[[], Awaitable[Handle[Any]]],
 ) -> Any:
-    with _invoking():
+    with _invoking(type, options) as step:
         if family := _family(connection, options):
             child = await submit()
             return (
                 child
                 if isinstance(child, Placeholder)
-                else await family.result(type, child.id, Mode.ASYNC)
+                else await family.result(step, child.id, Mode.ASYNC)
             )
         with _locally():
-            return await (await submit()).aresult()
+            child = await submit()
+            return _with_local_undo(step, child.id, await child.aresult())
 
 
 def _family(connection: Connection, options: Options) -> WorkflowFamily | None:
@@ -68,12 +73,25 @@ def _family(connection: Connection, options: Options) -> WorkflowFamily | None:
 
 
 @contextmanager
-def _invoking() -> Iterator[None]:
-    token = invoked_from.set(current_task().id)
+def _invoking(type: str, options: Options) -> Iterator[Step]:
+    step = Step(type, undo=options.get("undo"))
+    for name in ("unique_key", "idempotency_key", "debounce"):
+        if step.undo and options.get(name) is not None:
+            raise NonRetryableError(
+                f"invoke cannot have both undo and {name}, which can select another task; use key"
+            )
+    from_token, token = invoked_from.set(current_task().id), current_invoke.set(step)
     try:
-        yield
+        yield step
     finally:
-        invoked_from.reset(token)
+        invoked_from.reset(from_token)
+        current_invoke.reset(token)
+
+
+def _with_local_undo(step: Step, id: str, result: Any) -> Any:
+    if step.undo and (steps := current_task()._local_steps):
+        steps.undos.append((replace(step, name=child_step(step.name, id)), lambda: result))
+    return result
 
 
 @contextmanager

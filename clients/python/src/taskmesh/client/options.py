@@ -61,6 +61,8 @@ class Options(TypedDict, total=False):
     key: Key
     #: If false, a handler submits an independent task each time it runs.
     child: bool
+    #: Only for `invoke`. If the workflow rolls back, it receives the completed child's result.
+    undo: Callable[[Any], object] | None
 
 
 @dataclass
@@ -184,6 +186,8 @@ def submission_of(
     type: str, data: Any, options: Options, encode: Callable[[Any], str] = json_of
 ) -> SubmitTaskRequest:
     """:raises RefusedError: "invalid_field" if a value cannot be sent. The mesh checks the rest."""
+    if options.get("undo") is not None:
+        raise invalid("undo", "requires invoke, because a workflow does not undo other submissions")
     with converting("type", type, "the task's name"):
         task = SubmitTaskRequest(type=type)
     try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import logging
 import math
@@ -15,6 +16,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any, NoReturn, ParamSpec, TypeVar, cast, overload
+from uuid import UUID
 
 from ..errors import InvalidEventError, NonRetryableError, is_retryable
 from ..gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_SLEEP, STEP_STATUS_TIMED_OUT
@@ -24,15 +26,17 @@ from ..listing import Listing
 from ..task_info import Duration
 from ..transport.connection import Connection
 from ..transport.writer import current_writer
-from ..values import Match, MismatchError, restore
+from ..values import Match, MismatchError, json_of, restore
 from .family import Children, TaskResult
 from .link import Link
 from .mode import Mode, block_on
 from .progress import Progress, ignored_warning, progress_of
 from .run import UNDOABLE_GRACE_SECONDS, is_step_aborted, step_scope
+from .step_log import RETRIED_PREFIX
 from .step_options import Step, step_of, wait_ms
-from .workflow.local_steps import LocalSteps
+from .workflow.local_steps import LocalSteps, local_try
 from .workflow.threads import observe_threads
+from .workflow.workflow_steps import WorkflowSteps
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -104,6 +108,25 @@ class CurrentTask:
         """Whether any failure now makes the task dead. A NonRetryableError always does."""
         return (1 if self._resets_attempts else self.attempt) >= self.max_attempts
 
+    @property
+    def idempotency_key(self) -> str:
+        """The key that the running step or undo passes to an external service.
+
+        It is the same in every try, also after a crash or a deploy. It changes in a loop's next
+        iteration, after an undo, and after a retry from a step.
+        """
+        if self._link and (scope := step_scope.get()):
+            retries = self._link.steps.log.with_prefix(RETRIED_PREFIX)
+            parts = self.id, scope.step, retries[-1][0] if retries else ""
+        elif local := local_try.get():
+            parts = local.steps.key_seed, local.name, ""
+        else:
+            raise NonRetryableError(
+                "idempotency_key belongs to a step; read it inside the step's function or undo, "
+                "and not in the arguments of ctx.step"
+            )
+        return str(UUID(bytes=hashlib.sha256(json_of(parts).encode()).digest()[:16], version=4))
+
     def will_retry(self, error: BaseException) -> bool:
         """Whether another attempt follows if the handler raises this error."""
         steps = self._link.steps_if_used if self._link else self._local_steps
@@ -129,6 +152,8 @@ class CurrentTask:
             return
         self.percent = progress.percent
         self._unsent_progress.append(progress)
+        if self._link and isinstance(steps := self._link.steps_if_used, WorkflowSteps):
+            steps.progress.is_outdated = bool(steps.rollback) and step_scope.get() is None
 
     @property
     def _has_waited_for_memory(self) -> bool:
@@ -148,7 +173,9 @@ class CurrentTask:
         return self._link.run.hung_rollback if self._link else self._hung_rollback_of_process
 
     def _take_progress(self) -> Progress | None:
-        return self._unsent_progress.pop() if self._unsent_progress else None
+        steps = self._link and self._link.steps_if_used
+        is_held = isinstance(steps, WorkflowSteps) and steps.progress.is_held
+        return self._unsent_progress.pop() if self._unsent_progress and not is_held else None
 
     def step(
         self, name: str | Step, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs

@@ -23,7 +23,7 @@ from ..transport.connection import Connection
 from ..transport.writes import CROCKFORD
 from ..values import json_of
 from .mode import Mode
-from .run import Run
+from .run import Interrupted, Run
 from .step_runner import stored_value
 
 #: Where a child was submitted in the handler.
@@ -116,6 +116,9 @@ class Family(ABC, Generic[S]):
         try:
             response = await connection.submit(task)
         except RefusedError as error:
+            if error.code == "already_ended":
+                self._run.is_superseded = True
+                self._run.abort(Interrupted("the attempt has ended"))
             if error.code != "gone":
                 raise
             return SubmitTaskResponse()
@@ -129,9 +132,9 @@ class Family(ABC, Generic[S]):
         page = await self._list(relation=TASK_RELATION_DEPENDENCIES, cursor=cursor)
         return map(self._result_of, page.results), page.next_cursor
 
-    async def _list(self, **fields: Any) -> Any:
-        run = self._run
-        request = ListTaskResultsRequest(id=run.assigned.task_id, min_index=self._index, **fields)
+    async def _list(self, id: str = "", **fields: Any) -> Any:
+        run, id = self._run, id or self._run.assigned.task_id
+        request = ListTaskResultsRequest(id=id, min_index=self._index, **fields)
         return await run.retrying(
             partial(run.connection.read, lambda node: node.tasks.ListTaskResults, request)
         )

@@ -10,6 +10,7 @@ from ..errors import TaskmeshError
 from ..gen.task_family_pb2 import TASK_RELATION_CHILDREN, ListTaskResultsRequest
 from .family import Family, ResultTypes
 from .inference.heuristics import Heuristics
+from .mode import Mode, block_on
 from .plain.plain_family import PlainFamily
 from .plain.plain_steps import PlainSteps
 from .run import Run, step_scope
@@ -57,12 +58,20 @@ class Link:
             await self.run.arun(self._read_rules())
 
     def call(self, handler: Callable[[], Any]) -> Any:
-        workflow = self.workflow
-        return workflow.run_handler(handler) if workflow else handler()
+        if (workflow := self.workflow) is None:
+            return handler()
+        block_on(self._stop_children(workflow, Mode.BLOCKING))
+        return workflow.run_handler(handler)
 
-    def acall(self, handler: Callable[[], Awaitable[Any]]) -> Awaitable[Any]:
-        workflow = self.workflow
-        return workflow.arun_handler(handler) if workflow else handler()
+    async def acall(self, handler: Callable[[], Awaitable[Any]]) -> Any:
+        if (workflow := self.workflow) is None:
+            return await handler()
+        await self._stop_children(workflow, Mode.ASYNC)
+        return await workflow.arun_handler(handler)
+
+    async def _stop_children(self, workflow: WorkflowSteps, mode: Mode) -> None:
+        if workflow.rollback and isinstance(family := self.family, WorkflowFamily):
+            workflow.rollback.undos.problems += await family.stop_invoked(mode)
 
     def track_rejections(self, outcomes: list[Any]) -> list[Any]:
         scope = step_scope.get() or self.run.scope

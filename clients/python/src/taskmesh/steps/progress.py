@@ -1,8 +1,9 @@
-"""Converts and validates the values of `CurrentTask.progress`."""
+"""Converts, validates and holds back the values of `CurrentTask.progress`."""
 
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -17,6 +18,22 @@ class Progress(NamedTuple):
     percent: float | None
     #: JSON text.
     data: str | None
+
+
+class ReplayedProgress:
+    """Keeps a workflow's replay from moving its progress back."""
+
+    def __init__(self, is_replaying: Callable[[], bool]) -> None:
+        self._is_replaying = is_replaying
+        self.has_caught_up = self.is_outdated = False
+
+    def on_stored_result(self) -> None:
+        """An earlier run has sent the latest value, and that step may have sent a later one."""
+        self.is_outdated |= not self.has_caught_up
+
+    @property
+    def is_held(self) -> bool:
+        return self.is_outdated or (not self.has_caught_up and self._is_replaying())
 
 
 def progress_of(value: Any) -> Progress:

@@ -24,6 +24,7 @@ from ..errors import (
 from ..gen.external_worker_service_pb2 import TaskToRun
 from ..gen.steps_pb2 import Suspension
 from ..transport.connection import Connection
+from ..transport.node import Method
 from .replay.branches import Branches, Call, observe
 
 T = TypeVar("T")
@@ -58,6 +59,8 @@ class Scope:
     #: Whether nothing awaits the step's function any more.
     is_aborted: bool = False
     is_undoable: bool = False
+    #: Whether the result of one of its inner steps could not be stored.
+    is_unstored: bool = False
     #: The asyncio task or thread that has called the step.
     branch: object = None
     #: Whether the handler itself awaits the step, and no earlier run had left it unfinished.
@@ -326,6 +329,13 @@ class Run:
                 if self.is_stopped():
                     raise RefusedError("already_ended", "the attempt has ended") from error
                 await asyncio.sleep(max(RETRY_SECONDS, error.retry_after or 0))
+
+    async def change(self, method: Method, request: Any, harmless_code: str) -> None:
+        try:
+            await self.retrying(lambda: self.connection.change(method, request))
+        except RefusedError as error:
+            if error.code != harmless_code:
+                raise
 
     def time_limit(self, since: float, seconds: float) -> float:
         """By the monotonic clock. It leaves time to suspend before the attempt's timeout."""

@@ -36,6 +36,8 @@ UNUSED_PREFIX = f"{RESERVED_PREFIX}unused:"
 NOTICE_PREFIX = f"{RESERVED_PREFIX}notice:"
 #: The mesh adds it when an operator retries the failed steps. A finished rollback may add it too.
 RERUN_PREFIX = f"{RESERVED_PREFIX}rerun:"
+#: The mesh adds it when a retry discards steps.
+RETRIED_PREFIX = f"{RESERVED_PREFIX}retried:"
 #: The sleeps that represent asyncio timers, and those after which a task is revisited.
 TIMER_PREFIX = f"{RESERVED_PREFIX}timer:"
 REVISIT_PREFIX = f"{RESERVED_PREFIX}revisit:"

@@ -34,7 +34,7 @@ from .run_writer import RedisFull, hand_back
 from .step_function import call_async, call_blocking
 from .step_log import RESERVED_PREFIX, UNUSED_PREFIX, StepLog, Stored, Write
 from .step_options import Step
-from .step_values import step_json
+from .step_values import reject_coroutine, step_json
 from .suspender import OpenWait, ReadSteps, Suspender
 
 #: A failed try of a step.
@@ -240,11 +240,14 @@ class Steps(ABC, Generic[F]):
                 value = call_blocking(self._run, step, call)
             else:
                 value = await call_async(self._run, step, call)
-            text = step_json(step.name, value, annotation)
-            write = self.log.append(step.name, text, elapsed_ms(started_at))
-            await mode.call(self._run, self.log.flush(write))
+            reject_coroutine(step.name, value)
+            return await self._commit(step.name, value, annotation, elapsed_ms(started_at), mode)
         except Exception as error:
             return self._failure_of(step, error)
+
+    async def _commit(self, name: str, value: Any, annotation: Any, ms: int, mode: Mode) -> Write:
+        write = self.log.append(name, step_json(name, value, annotation), ms)
+        await mode.call(self._run, self.log.flush(write))
         return write
 
     def _failure_of(self, step: Step, error: Exception) -> F:

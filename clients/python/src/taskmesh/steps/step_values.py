@@ -22,7 +22,15 @@ from zoneinfo import ZoneInfo
 
 from ..errors import NonRetryableError, message_of, warn_once
 from ..round_trip import FOR_PYTHON, SCALARS, encode_as, fields_of, find_changes
-from ..values import MAX_SAFE_INTEGER, Match, MismatchError, build_dataclass, json_of, restore
+from ..values import (
+    MAX_SAFE_INTEGER,
+    Match,
+    MismatchError,
+    build_dataclass,
+    is_model,
+    json_of,
+    restore,
+)
 
 MAX_VALUE_BYTES = 16 * 1_048_576
 #: Limits on the arguments, attributes and group members of a stored error.
@@ -33,6 +41,7 @@ MAX_CAUSE_LENGTH = 16_384
 #: Handlers branch on these. Other nested attributes may hold credentials, and are not stored.
 CODE_ATTRIBUTES = ("code", "status", "status_code")
 ENVELOPE = "$python"
+MODEL_TAG = "$model"
 MAPPINGS = (dict, OrderedDict, Counter)
 SEQUENCES = (tuple, set, frozenset, deque)
 LEAF_TYPES = (int, bytes, bytearray, UUID, Decimal, datetime, date, time, timedelta, PurePosixPath)
@@ -61,10 +70,13 @@ class StatusCodes:
         return self._is_truthy
 
 
-def step_json(name: str, value: Any, annotation: Any) -> str:
+def reject_coroutine(name: str, value: Any) -> None:
     if inspect.iscoroutine(value):
         value.close()
         raise NonRetryableError(f"step {name!r} is asynchronous; use `await astep(...)`")
+
+
+def step_json(name: str, value: Any, annotation: Any) -> str:
     try:
         text = _encode(value, annotation)
     except ValueError as error:
@@ -75,6 +87,12 @@ def step_json(name: str, value: Any, annotation: Any) -> str:
             "store it elsewhere and use a reference"
         )
     return text
+
+
+def storing_problem(name: str, error: Exception) -> str:
+    """A serializer of the application can raise any error."""
+    is_own = isinstance(error, NonRetryableError)
+    return str(error) if is_own else f"step {name!r} cannot be recorded: {error!r}"
 
 
 def step_result(name: str, text: str, annotation: Any) -> Any:
@@ -264,7 +282,10 @@ def _tag(value: Any, path: str) -> Any:
     elif isinstance(value, abc.Mapping):
         raise MismatchError(f"{path} is a {kind.__name__}; convert it to a dict")
     else:
-        content = json.loads(encode_as(value, kind, path, FOR_PYTHON)[0])
+        text, change = encode_as(value, kind, path, FOR_PYTHON)
+        if is_model(kind) and (change or _find_class(_class_name(kind)) is not kind):
+            return {MODEL_TAG: _model_parts(value, path)}
+        content = json.loads(text)
     return {f"${_class_name(kind)}": content}
 
 
@@ -276,15 +297,43 @@ def _untag(value: Any, path: str) -> Any:
     if not _is_tag(value):
         return {key: _untag(item, f"{path}.{key}") for key, item in value.items()}
     ((tag, content),) = value.items()
-    if (kind := _find_class(tag[1:])) is None:
-        raise MismatchError(
-            f"{path} has the class {tag[1:]}, which cannot be found; "
-            "define and import it at module level"
-        )
+    if tag == MODEL_TAG:
+        return _build_model(content, path)
+    kind = _require_class(tag[1:], path)
     try:
         return _construct(kind, content, path)
     except (TypeError, LookupError) as error:
         raise MismatchError(f"{path} is not a valid {kind.__name__}: {error}") from error
+
+
+def _model_parts(model: Any, path: str) -> list[Any]:
+    """For a generic model, or one that its class cannot validate, as API clients construct them."""
+    kind, generic = type(model), model.__pydantic_generic_metadata__
+    args = generic["args"] if all(isinstance(one, type) for one in generic["args"]) else ()
+    classes = [_class_name(one) for one in (generic["origin"] or kind, *args)]
+    names = (name for name, field in kind.model_fields.items() if not field.exclude)
+    fields = {name: vars(model).get(name) for name in names} | (model.model_extra or {})
+    return [classes, _tag(fields, path), sorted(model.model_fields_set)]
+
+
+def _build_model(parts: list[Any], path: str) -> Any:
+    (name, *arg_names), fields, fields_set = parts
+    if not is_model(kind := _require_class(name, path)):
+        raise MismatchError(f"{path} has the class {name}, which is not a pydantic model")
+    if (args := tuple(map(_find_class, arg_names))) and all(args):
+        kind = kind[args]
+    # A subclass may override this method to convert the fields.
+    construct = sys.modules["pydantic"].BaseModel.model_construct.__func__
+    return construct(kind, set(fields_set), **_untag(fields, path))
+
+
+def _require_class(name: str, path: str) -> Any:
+    if (kind := _find_class(name)) is None:
+        raise MismatchError(
+            f"{path} has the class {name}, which cannot be found; "
+            "define and import it at module level"
+        )
+    return kind
 
 
 def _construct(kind: Any, content: Any, path: str) -> Any:

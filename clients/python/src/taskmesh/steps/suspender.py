@@ -134,9 +134,9 @@ class Suspender:
         return f"{REVISIT_PREFIX}{self._replay.counts.total()}:{count}"
 
     def _revisit_count(self) -> int:
-        return next(n for n in itertools.count() if not self._has_finished(self._revisit_name(n)))
+        return next(n for n in itertools.count() if not self.has_finished(self._revisit_name(n)))
 
-    def _has_finished(self, sleep: str) -> bool:
+    def has_finished(self, sleep: str) -> bool:
         stored = self._log.find(sleep, STEP_KIND_SLEEP)
         return stored is not None and stored.step.status != STEP_STATUS_WAITING
 

@@ -15,7 +15,7 @@ from ...errors import StaleResultError
 from ..run import Run
 from ..step_log import RESERVED_PREFIX, StepLog, Stored, Write
 from ..workflow.notices import add_notice
-from ..workflow.undo_record import ROLLED_BACK_PREFIX, UndoRecord, first_generation
+from ..workflow.undo_record import ROLLED_BACK_PREFIX, UndoRecord
 from .interface import StaleResults
 
 #: A run has found a stale result. Once the task has rolled back, a retry accepts all of them.
@@ -93,12 +93,15 @@ class KeptResults(StaleResults):
                 self._report(subject)
             elif name not in self._independent:
                 self._report_if_kept(subject, position)
-        for old in filter(None, map(self._log.find, self._redone.pop(name, ()))):
+        earlier = self._redone.pop(name, [])
+        for old in filter(None, map(self._log.find, earlier)):
             if _parsed(old.step.value) != (new := _parsed(text)):
-                undone = Undone(first_generation(name), self._record.span_of(old.step.name))
+                undone = Undone(earlier[0], self._record.span_of(old.step.name))
                 self._changed.append(undone)
                 self._old_ids.add(undone, _parsed(old.step.value), new)
                 self._new_ids.add(undone, new, _parsed(old.step.value))
+            elif any(_leaves(new)):
+                add_notice(self._log, "undone-result", earlier[0])
 
     def on_unmatched(self, type: str, position: float) -> None:
         """A child without a key has other data now, so it cannot be kept."""

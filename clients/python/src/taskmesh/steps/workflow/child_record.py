@@ -7,11 +7,9 @@ import math
 from collections import defaultdict
 from typing import NamedTuple
 
-from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, StepLog, try_id
+from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, RETRIED_PREFIX, StepLog, try_id
 
 CHILD_PREFIX = f"{RESERVED_PREFIX}submitted:"
-#: The mesh adds it when a retry discards steps.
-RETRIED_PREFIX = f"{RESERVED_PREFIX}retried:"
 #: Keeps a marker below the size limit of a step.
 MAX_CHILDREN_PER_MARKER = 4_000
 
@@ -84,7 +82,9 @@ class ChildRecord:
         return any(waits < wait and at > since for waits, at in self._latest.items())
 
     def _index(self, identity: str, child: Child) -> Child:
-        if earlier := self.children.get(identity):
+        if (earlier := self.children.get(identity)) and (
+            earlier.id == child.id or child.is_confirmed
+        ):
             child = earlier._replace(id=child.id, is_confirmed=child.is_confirmed)
         else:
             self._latest[child.origin.waits] = child.position

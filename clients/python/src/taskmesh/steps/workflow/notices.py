@@ -12,6 +12,10 @@ MESSAGES = {
     "check its effects, and move I/O into steps",
     "kept-result": "{!r} has kept its result, although an earlier step was undone and now has "
     "another one; if it uses that result, give it an undo",
+    "undone-result": "step {!r} has returned the result that was undone; "
+    "pass current_task().idempotency_key to the service",
+    "unstopped-child": "an invoked child {!r} may have taken effect despite the rollback; "
+    "check it, and give the invoke an undo",
 }
 
 

@@ -70,12 +70,12 @@ class Tries:
             self._histories[step] = self._read(step)
         return self._histories[step]
 
-    def add(self, step: str, error: Exception, is_final: bool) -> History:
+    def add(self, step: str, error: Exception, is_final: bool, **fields: str) -> History:
         history = self.history(step)
         history.total += 1
         history.used += 1
         id = try_id(step, history.total)
-        self._log.append_marker(FAILED_PREFIX + id, error_json(error, is_final))
+        self._log.append_marker(FAILED_PREFIX + id, error_json(error, is_final, **fields))
         if is_final:
             self._log.mark(FINAL_PREFIX + id)
             history.final = FinalError(step, id, error)

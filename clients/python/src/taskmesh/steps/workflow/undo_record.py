@@ -9,8 +9,7 @@ from functools import cached_property
 from itertools import count
 
 from ...gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_UNDOABLE, STEP_STATUS_COMPLETED
-from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, StepLog, try_id
-from .child_record import RETRIED_PREFIX
+from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, RETRIED_PREFIX, StepLog, try_id
 from .names import shortened
 
 #: Precedes each try. The rest of the name, `<fence>:<try>`, is the ID of that announcement.
@@ -18,7 +17,9 @@ UNDOABLE_PREFIX = f"{RESERVED_PREFIX}undoable:"
 UNDONE_PREFIX = f"{RESERVED_PREFIX}undone:"
 #: The event with the outcome of a try that could not commit: {"result": JSON text}, or {}.
 LATE_PREFIX = f"{RESERVED_PREFIX}late:"
-#: The mesh adds these two.
+#: A run has found this unknown outcome. An operator confirms its reversal by retrying the task.
+REPORTED_PREFIX = f"{RESERVED_PREFIX}reported:"
+#: The mesh adds these.
 ROLLBACK_PREFIX = f"{RESERVED_PREFIX}rollback:"
 ROLLED_BACK_PREFIX = f"{RESERVED_PREFIX}rolled-back:"
 CONTINUED_PREFIX = f"{RESERVED_PREFIX}continued:"
@@ -31,7 +32,7 @@ class UndoRecord:
         self._log, self._fence = log, fence
         finished_at = log.last_position(ROLLED_BACK_PREFIX)
         self.is_rolling_back = log.last_position(ROLLBACK_PREFIX) > finished_at
-        since = max(finished_at, log.last_position(RETRIED_PREFIX))
+        since = self.settled_at = max(finished_at, log.last_position(RETRIED_PREFIX))
         #: By step: the IDs of the announcements that no rollback or retry has dealt with.
         self._announced: dict[str, list[str]] = {}
         #: By step: the position of its first announcement.
@@ -39,12 +40,23 @@ class UndoRecord:
         for id, marker in log.with_prefix(UNDOABLE_PREFIX):
             self.started_at.setdefault(step := json.loads(marker.step.value), marker.position)
             ids = self._announced.setdefault(step, [])
-            ids += [id] if marker.position > since else []
+            ids += [id] if marker.position > since and id.split(":")[1] != "0" else []
+        #: By marked name: the position of its last `undone:` marker.
+        self._undone_at = {
+            id.partition(":")[2]: one.position for id, one in log.with_prefix(UNDONE_PREFIX)
+        }
+        #: By step: why its result could not be stored, unless an operator has dealt with that.
+        self.unstored: dict[str, str] = {}
+        for _, failed in log.with_prefix(FAILED_PREFIX):
+            step = (error := json.loads(failed.step.value)).get("unstored")
+            if step and failed.position > log.last_rerun and not self.is_undone(step):
+                self.unstored[step] = error["message"]
         self._undos = set(map(undo_name, self._announced))
         for name in self._undos:
             log.find(name)  # No replay asks for it, and yet it is not unused.
 
     def announce(self, step: str, try_number: int) -> str:
+        """:param try_number: 0 for an `invoke` or a stored result, which cannot be interrupted"""
         id = f"{self._fence}:{try_id(step, try_number)}"
         self._announced.setdefault(step, [])
         self._log.append_marker(UNDOABLE_PREFIX + id, json.dumps(step), kind=STEP_KIND_UNDOABLE)
@@ -64,7 +76,20 @@ class UndoRecord:
                 return
 
     def is_undone(self, step: str) -> bool:
-        return self._log.has(step) and self._log.has(self.undone_marker(step))
+        is_stored = self._log.has(step)
+        return self._log.has(self.undone_marker(step) if is_stored else _reversed_marker(step))
+
+    def undone_at(self, step: str) -> int:
+        """Unlike `is_undone`, it outlasts a retry that discards the step. -1 if it was not undone."""
+        return self._undone_at.get(try_id(step, 0).partition(":")[2], -1)
+
+    def report_unknown(self, step: str, id: str, problem: str) -> list[str]:
+        """Returns the problem until an operator has reversed the step, which then counts as undone."""
+        if self._log.precedes(REPORTED_PREFIX + id, CONTINUED_PREFIX):
+            self._log.mark(_reversed_marker(step))
+            return []
+        self._log.mark(REPORTED_PREFIX + id)
+        return [f"{problem}, so check it, and reverse any effect"]
 
     def undone_marker(self, step: str) -> str:
         stored = self._log.find(step)
@@ -101,6 +126,8 @@ class UndoRecord:
         )
 
     def late_result(self, step: str) -> str | None:
+        if step in self.unstored or self.is_undone(step):
+            return None
         outcomes = (self._late_outcome(id) or {} for id in reversed(self._announced.get(step, ())))
         return next((one["result"] for one in outcomes if "result" in one), None)
 
@@ -111,8 +138,11 @@ class UndoRecord:
             for step, ids in self._announced.items()
             if not (self._log.has(step) or self.late_result(step))
             for id in ids
-            if self._late_outcome(id) is None
-            and not self._log.has(FAILED_PREFIX + id.partition(":")[2])
+            if step in self.unstored
+            or (
+                self._late_outcome(id) is None
+                and not self._log.has(FAILED_PREFIX + id.partition(":")[2])
+            )
         }
 
     def _late_outcome(self, id: str) -> dict[str, str] | None:
@@ -122,6 +152,10 @@ class UndoRecord:
             if event and event.step.status == STEP_STATUS_COMPLETED:
                 return dict(json.loads(event.step.value))
         return None
+
+
+def _reversed_marker(step: str) -> str:
+    return UNDONE_PREFIX + try_id(step, 0)
 
 
 def first_generation(step: str) -> str:

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, TypeVar
 
-from ...errors import NonRetryableError, SoftTimeoutError, TaskmeshError, is_temporary
+from ...errors import SoftTimeoutError, TaskmeshError, is_temporary
 from ...gen.steps_pb2 import SendEventRequest
 from ..replay.branches import branch_scope, spawn_scope
 from ..run import RETRY_SECONDS, UNDOABLE_GRACE_SECONDS, Run, current_branch, step_scope
@@ -101,7 +101,7 @@ class UndoableTry:
     def _late_event(self) -> str | None:
         if not self._results:
             return None if self._results is None else "{}"
-        with suppress(NonRetryableError):
+        with suppress(Exception):
             return json.dumps({"result": step_json("", self._results[0], self._annotation)})
         return None
 

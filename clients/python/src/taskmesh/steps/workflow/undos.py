@@ -17,12 +17,10 @@ from ...task_info import seconds_of
 from ..mode import Mode
 from ..run import UNDOABLE_GRACE_SECONDS, Run
 from ..step_function import awaited
-from ..step_log import RESERVED_PREFIX, StepLog
+from ..step_log import StepLog
 from ..step_options import Step
-from .undo_record import CONTINUED_PREFIX, LATE_PREFIX, UndoRecord, undo_name
+from .undo_record import LATE_PREFIX, UndoRecord, undo_name
 
-#: A run has found this interrupted try. An operator accepts it by retrying the task afterwards.
-REPORTED_PREFIX = f"{RESERVED_PREFIX}reported:"
 MAX_LISTED_PROBLEMS = 10
 #: The mesh limits the waits of a suspension.
 MAX_LATE_WAITS = 500
@@ -48,7 +46,7 @@ class Undos:
         self.missing = record.outstanding()
         #: Each step with the function that restores its result, by name.
         self._collected: dict[str, tuple[Step, Callable[[str], Any]]] = {}
-        self._problems: list[str] = []
+        self.problems: list[str] = []
         self._first_try_at = math.inf
         #: What has kept the replay from the missing steps, if that is known.
         self.obstacles: dict[str, None] = {}
@@ -80,7 +78,9 @@ class Undos:
     def wait_for_late_outcomes(self) -> None:
         """Suspends the task while the function of a step may still be running elsewhere."""
         events = []
-        for id in self._record.interrupted().values():
+        for step, id in self._record.interrupted().items():
+            if step in self._record.unstored:
+                continue
             stored = self._log.find(name := LATE_PREFIX + id, STEP_KIND_EVENT)
             if stored is None:
                 duration_ms = round(UNDOABLE_GRACE_SECONDS * 1000)
@@ -109,9 +109,8 @@ class Undos:
             if (error := await self._steps.run_undo(undo, function, mode)) is None:
                 self._log.append_marker(self._record.undone_marker(name))
             else:
-                self._problems.append(f"the undo of step {name!r} failed ({message_of(error)})")
-        await mode.call(self._run, self._log.require_markers())
-        self._finish()
+                self.problems.append(f"the undo of step {name!r} failed ({message_of(error)})")
+        await self._finish(mode)
 
     def _limited(self, step: Step) -> Step:
         task = self._run.assigned
@@ -133,8 +132,8 @@ class Undos:
             log.append_marker(name, results[name])
         return results
 
-    def _finish(self) -> NoReturn:
-        run, problems = self._run, self._problems
+    async def _finish(self, mode: Mode) -> NoReturn:
+        run, problems = self._run, self.problems
         if self.missing:
             problems += list(self.obstacles)[: MAX_LISTED_PROBLEMS // 2]
         for name in sorted(self.missing):
@@ -143,11 +142,10 @@ class Undos:
                 "or guard an added step with ctx.patched"
             )
         for name, id in self._record.interrupted().items():
-            if not self._log.precedes(REPORTED_PREFIX + id, CONTINUED_PREFIX):
-                self._log.mark(REPORTED_PREFIX + id)
-                problems.append(
-                    f"step {name!r} was interrupted and may have taken effect, so check it"
-                )
+            cause = self._record.unstored.get(name)
+            what = f"has run without a stored result ({cause})" if cause else "was interrupted"
+            problems += self._record.report_unknown(name, id, f"step {name!r} {what}")
+        await mode.call(run, self._log.require_markers())
         if not problems:
             self._steps.on_rolled_back()
             run.suspend(Suspension(rolled_back=True, snooze_ms=0))

@@ -7,27 +7,31 @@ import hashlib
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, cast
 
-from ...gen.task_family_pb2 import RelatedResult
-from ...gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
+from ...errors import NonRetryableError, UnstorableResultError
+from ...gen.task_service_pb2 import RetryTaskRequest, SubmitTaskRequest, SubmitTaskResponse
 from ...listing import Listing, Page
 from ...transport.connection import Connection
 from ...values import json_of
-from ..family import Children, Family, ResultTypes, TaskResult, child_id
+from ..family import Children, Family, ResultTypes, TaskResult
 from ..mode import Mode
 from ..replay.branches import Call
 from ..run import Interrupted, Run, Scope, step_scope
-from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, try_id
+from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, RETRIED_PREFIX, try_id
+from ..step_options import Step
 from ..step_runner import step_label, stored_value, submission_label
 from ..suspender import OpenWait
 from .callers import Caller
-from .child_record import CHILD_PREFIX, RETRIED_PREFIX, Child, Origin
+from .child_record import CHILD_PREFIX, Child, Origin
+from .child_stopper import ChildStopper
 from .child_waits import ChildWait, Tally
 from .handle_waits import HandleWait
 from .invocations import Invocations, outcome_of
-from .local_steps import invoked_from
-from .names import SUBMISSION, shortened
+from .invoke_record import child_step
+from .local_steps import current_invoke
+from .names import SUBMISSION
 from .tries import ENDED_PREFIX
 from .undo_record import ROLLED_BACK_PREFIX, UNDOABLE_PREFIX
 from .workflow_steps import WORKFLOW_MARKER, NextTry, Outcome, WorkflowSteps
@@ -36,6 +40,10 @@ from .workflow_steps import WORKFLOW_MARKER, NextTry, Outcome, WorkflowSteps
 CLAIM_SECONDS = 0.5
 #: Limits the size of the record. The callers of further children are not stored.
 MAX_IDENTIFIED_CHILDREN = 2_000
+TOO_MANY_RESULTS = (
+    "child {} has completed, but its result exceeds the limits on this task's steps. In place of "
+    "invoke, submit the children, call wait_for_children and read its results(), which are not stored"
+)
 
 
 @dataclass(frozen=True)
@@ -49,6 +57,8 @@ class Site:
     confirmed: Child | None
     caller: Caller
     placeholder: Any
+    #: None for a plain submission.
+    invoke: Step | None
 
 
 class WorkflowFamily(Family[Site]):
@@ -71,14 +81,15 @@ class WorkflowFamily(Family[Site]):
 
     def adopt(self, task: SubmitTaskRequest, key: str | None) -> Site:
         scope = step_scope.get() or self._run.scope
+        # Middleware can submit other tasks during an `invoke`.
+        invoke = one if (one := current_invoke.get()) and one.name == task.type else None
         if key is not None:
             key = f"key {key}"
         elif task.idempotency_key:
             key = f"idempotency {task.idempotency_key}"
         with self._run.lock:
             self._make_child(task, key or _next_occurrence(scope, task))
-            while self._is_replaced(task.type, task.id):
-                self._make_child(task, f"again {task.id}")
+            self._skip_replaced(task)
             self._identify(task.id)
             call = None if scope.step else self._steps.submission(task.type, task.id)
             names = self._steps.scopes.names
@@ -88,13 +99,18 @@ class WorkflowFamily(Family[Site]):
                 if (group := (scope, task.type)) not in self._unclaimed:
                     recorded = self._record.keyless[task.type, scope.step]
                     self._unclaimed[group] = {
-                        one for one in recorded if not self._is_replaced(task.type, one)
+                        one
+                        for one in recorded
+                        if not (
+                            self._is_replaced(task.type, one)
+                            or self._steps.invokes.revival_marker(one)
+                        )
                     }
                 self._unclaimed[group].discard(task.id)
             child = self._record.children.get(task.id)
-            confirmed = child if child and child.is_confirmed else None
-            if child:
-                step = _step_of(task.type, child.id) if invoked_from.get() else None
+            confirmed = child if child and self._is_submitted(child) else None
+            if child and self._steps.undo_record.undone_at(f"cancelled:{child.id}") < 0:
+                step = child_step(task.type, child.id) if invoke else None
                 data = None if key is None else task.data
                 self._inference.kept.on_child(task.type, data, child.position, step)
             if call:
@@ -105,19 +121,41 @@ class WorkflowFamily(Family[Site]):
                 self._steps.before_effect(call)
             elif not asyncio._get_running_loop():
                 self._steps.rollback.hold_blocking()
-        return Site(task.id, key, scope, call, confirmed, caller, placeholder)
+        return Site(task.id, key, scope, call, confirmed, caller, placeholder, invoke)
+
+    def _is_submitted(self, child: Child) -> bool:
+        if self._log.has(child_step(child.origin.type, child.id)):
+            return True
+        must_restart = not self._steps.rollback and self._steps.invokes.revival_marker(child.id)
+        return child.is_confirmed and not must_restart
+
+    def _skip_replaced(self, task: SubmitTaskRequest) -> None:
+        replaced = []
+        while self._is_replaced(task.type, task.id):
+            self._steps.reach(submission_label(task.type, task.id))
+            child = self._record.children.get(task.id)
+            replaced.append(child_step(task.type, child.id if child else task.id))
+            self._make_child(task, f"again {task.id}")
+        self._steps.pass_undone(child_step(task.type, task.id), replaced)
+
+    def _is_undone(self, type: str, id: str) -> bool:
+        """The active rollback does not count, as its replay still needs the child's result."""
+        undos = self._steps.undo_record
+        return 0 <= undos.undone_at(child_step(type, id)) < undos.settled_at
 
     def _is_replaced(self, type: str, identity: str) -> bool:
-        """Whether the task has rolled back after the failure of this invoked child.
+        """Whether a rollback has undone this invoked child, or has followed its failure.
 
         Its data may refer to what was undone, and it must not start before those steps run again.
         """
         child = self._record.children.get(identity)
-        if child and invoked_from.get() and self._is_discarded(child):
+        if self._is_undone(type, child.id if child else identity):
+            return True
+        if child and current_invoke.get() and self._is_discarded(child):
             return True
         if child is None or self._rolled_back_at < 0:
             return False
-        name, tries, log = _step_of(type, child.id), self._steps.tries, self._log
+        name, tries, log = child_step(type, child.id), self._steps.tries, self._log
         total = 1
         while log.has(FAILED_PREFIX + try_id(name, total + 1)):
             total += 1
@@ -127,7 +165,10 @@ class WorkflowFamily(Family[Site]):
 
     def _is_discarded(self, child: Child) -> bool:
         """Whether `--from-step` has removed the outcome of a child that followed an undone step."""
-        name, retry = _step_of(child.origin.type, child.id), self._log.last_position(RETRIED_PREFIX)
+        name, retry = (
+            child_step(child.origin.type, child.id),
+            self._log.last_position(RETRIED_PREFIX),
+        )
         if retry < 0 or self._log.has(name) or self._log.has(FAILED_PREFIX + try_id(name, 1)):
             return False
         spans = self._steps.undo_record.undone_spans
@@ -175,11 +216,12 @@ class WorkflowFamily(Family[Site]):
             await steps.replay.deliver(call, rank, mode)
             return self._children_of(wait, tally)
 
-    async def result(self, type: str, id: str, mode: Mode) -> Any:
+    async def result(self, invoke: Step, id: str, mode: Mode) -> Any:
         """Waits for one child, and stores its outcome as a step."""
-        steps, name = self._steps, _step_of(type, id)
+        steps, type, name = self._steps, invoke.name, child_step(invoke.name, id)
         with self._run.lock:
             self._inference.items.on_child_wait(name)
+            self._open_invoke(invoke, id)
         await steps.load(mode)
         if (placeholder := steps.skipped_step(name, submission_label(type, id))) is not None:
             return placeholder
@@ -192,6 +234,20 @@ class WorkflowFamily(Family[Site]):
                 child = child or await steps.suspender.park(wait, mode)
                 outcome = await mode.call(self._run, self._commit(name, type, child))
             return self._restored(type, id, await steps.deliver(outcome, call, mode))
+
+    def _open_invoke(self, invoke: Step, id: str) -> None:
+        steps, name = self._steps, child_step(invoke.name, id)
+        if not (steps.rollback or self._log.has(name)):
+            steps.invokes.on_open(id)
+        steps.add_undo(steps.policy.named(invoke, name), partial(self._restored, invoke.name, id))
+
+    async def stop_invoked(self, mode: Mode) -> list[str]:
+        """Suspends a rollback until its children have stopped, and then returns the problems."""
+        stopper = ChildStopper(self._run, self._steps, self._get, self._list)
+        problems = await mode.call(self._run, stopper.stop_all())
+        if stopper.wait.ListFields():
+            self._run.suspend(stopper.wait)
+        return problems
 
     def handle_wait(self, id: str, seconds: float | None) -> HandleWait | None:
         """None unless the task is a child of this run."""
@@ -244,13 +300,28 @@ class WorkflowFamily(Family[Site]):
         if site.call and self._steps.rollback:
             raise Interrupted("the task is being rolled back")
         origin = Origin(task.type, site.scope.step, site.key is not None, self._waits)
-        if child := self._record.children.get(site.identity):
-            task.id = child.id
-        elif site.key is None or self._must_commit or self._record.may_have_detached:
+        run, invokes = self._run, self._steps.invokes
+        child = self._record.children.get(site.identity)
+        task.id = child.id if child else task.id
+        may_exist = self._record.may_have_detached and not child
+        if site.key and (may_exist or invokes.revival_marker(task.id)):
+            await self._replace_if_changed(task, site.key)
+        if site.invoke:
+            task.requires_parent_attempt = True
+            with run.lock:
+                self._open_invoke(site.invoke, task.id)
+        must_record = (
+            not site.key or self._must_commit or may_exist or (site.invoke and site.invoke.undo)
+        )
+        if task.id != child.id if child else must_record:
             await self._record_first(task, site, origin)
         if self._log.needs_flush:
-            await self._run.connection.background.arun(self._log.require_markers())
+            await run.connection.background.arun(self._log.require_markers())
         response = await self._send(connection, task)
+        if marker := invokes.revival_marker(task.id):
+            if response.task.id == task.id and not response.created:
+                await run.connection.background.arun(self._revive(task.id))
+            self._log.mark(marker)
         with self._run.lock:
             self._record.add(site.identity, Child(origin, response.task.id or task.id, True))
             self._log.has_progressed |= response.created
@@ -259,7 +330,11 @@ class WorkflowFamily(Family[Site]):
     async def _commit(self, name: str, type: str, child: Any) -> Outcome:
         value, tries = outcome_of(child, type), self._steps.tries
         if isinstance(value, str):
-            await self._log.flush(write := self._log.append(name, value))
+            try:
+                await self._log.flush(write := self._log.append(name, value))
+            except NonRetryableError:
+                self._run.abort(UnstorableResultError(TOO_MANY_RESULTS.format(child.id)))
+            self._steps.invokes.unmarked.pop(child.id, None)
             return write
         with self._run.lock:
             final = tries.history(name).final or tries.add(name, value, is_final=True).final
@@ -267,14 +342,21 @@ class WorkflowFamily(Family[Site]):
         await self._log.require_markers()
         return final
 
+    async def _replace_if_changed(self, task: SubmitTaskRequest, key: str) -> None:
+        earlier = await self._run.connection.background.arun(self._get(task.id))
+        if earlier.status and _data_digest(earlier.data) != (content := _data_digest(task.data)):
+            self._make_child(task, f"changed {content} {key}")
+            while self._is_undone(task.type, task.id):
+                self._make_child(task, f"again {task.id}")
+
+    async def _revive(self, id: str) -> None:
+        """Unlike a new child, it keeps its steps and their keys."""
+        request = RetryTaskRequest(id=id, dependents=True)
+        await self._run.change(lambda node: node.tasks.RetryTask, request, "not_retryable")
+
     async def _record_first(self, task: SubmitTaskRequest, site: Site, origin: Origin) -> None:
         if site.key is None:
             await self._require_all_claimed(site, task.type)
-        elif self._record.may_have_detached:
-            earlier = await self._run.connection.background.arun(self._get(task.id))
-            content = _data_digest(task.data)
-            if not isinstance(earlier, RelatedResult) and _data_digest(earlier.data) != content:
-                task.id = child_id(task.parent, task.type, f"changed {content} {site.key}")
         with self._run.lock:
             self._record.add(site.identity, Child(origin, task.id, False))
         await asyncio.sleep(0)  # The rest of a batch joins the same marker.
@@ -303,10 +385,6 @@ class WorkflowFamily(Family[Site]):
                     "submitted earlier with other data. Give each child a key, as in "
                     "with_options(key=...), or compute its data in a step"
                 )
-
-
-def _step_of(type: str, id: str) -> str:
-    return shortened(f"child:{type}:{id}")
 
 
 def _next_occurrence(scope: Scope, task: SubmitTaskRequest) -> str:

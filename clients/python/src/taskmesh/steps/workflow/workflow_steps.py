@@ -10,9 +10,15 @@ import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, cast
+from typing import Any, NoReturn, cast
 
-from ...errors import NonRetryableError, ReplayDivergedError, SoftTimeoutError, message_of
+from ...errors import (
+    NonRetryableError,
+    ReplayDivergedError,
+    SoftTimeoutError,
+    UnstorableResultError,
+    message_of,
+)
 from ...gen.steps_pb2 import (
     STEP_KIND_EVENT,
     STEP_KIND_RUN,
@@ -22,20 +28,23 @@ from ...gen.steps_pb2 import (
     StepKind,
 )
 from ...gen.steps_pb2 import Step as StoredStep
+from ...transport.writer import excuses
 from ...values import annotation_of
 from ..inference.interface import Inference
 from ..mode import Mode
+from ..progress import ReplayedProgress
 from ..replay.branches import Call, branch_scope, digest
 from ..replay.turns import Turn
 from ..run import Interrupted, Run, step_scope
 from ..step_log import BACKOFF_PREFIX, RERUN_PREFIX, RESERVED_PREFIX, StepLog, Stored, Write, try_id
 from ..step_options import Step, reject_undo
 from ..step_runner import SHORT_BACKOFF_MS, Steps, step_label, wait_label
-from ..step_values import step_result
+from ..step_values import step_result, storing_problem
 from ..suspender import OpenWait, ReadSteps
 from .child_record import ChildRecord
 from .event_slots import EventSlots
 from .invocations import limit_child_events
+from .invoke_record import InvokeRecord
 from .names import NOUNS
 from .patches import Patches
 from .policy import Policy
@@ -74,13 +83,15 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         if not log.has(WORKFLOW_MARKER):
             log.append(WORKFLOW_MARKER)
         replay = self.replay
-        self._policy, self.tries = policy, Tries(run, log, replay.record.is_nested)
+        self.policy, self.tries = policy, Tries(run, log, replay.record.is_nested)
         self.undo_record = UndoRecord(log, run.assigned.fence)
         self.inference = inference(run, log, replay, self.undo_record)
         self.scopes, self.children = Scopes(run, self.inference), ChildRecord(log)
+        self.invokes = InvokeRecord(log, self.undo_record)
         self._slots = EventSlots(run, self.scopes.top)
         self._path = RecordedPath(run, log, replay, self.children, self.undo_record)
         self._patches = Patches(log, self._path)
+        self.progress = ReplayedProgress(lambda: bool(self._path.ahead or replay.open))
         self.rollback: Rollback | None = None
         if self.undo_record.is_rolling_back:
             undos = Undos(run, self, self.undo_record)
@@ -94,12 +105,42 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
     def run_handler(self, handler: Callable[[], Any]) -> Any:
         if self.rollback:
             return self.scopes.call(partial(self.rollback.run, handler))
+        self._require_stored()
         return self._on_return(self.scopes.call(handler))
 
     async def arun_handler(self, handler: Callable[[], Awaitable[Any]]) -> Any:
         if self.rollback:
             return await self.scopes.acall(partial(self.rollback.arun, handler))
+        self._require_stored()
         return self._on_return(await self.scopes.acall(handler))
+
+    def _require_stored(self) -> None:
+        for cause in self.undo_record.unstored.values():
+            self._stop_unstored(cause)
+
+    def _stop_unstored(self, cause: str) -> NoReturn:
+        command = f"taskmesh retry {self._run.assigned.task_id} --failed"
+        message = f"{cause}. The step has taken effect. To run it again, run `{command}`"
+        self._run.abort(UnstorableResultError(message))
+
+    async def _commit(self, name: str, value: Any, annotation: Any, ms: int, mode: Mode) -> Write:
+        """The function has succeeded, so no error from here on may look like its failure."""
+        outermost = (step_scope.get() or self._run.scope).outermost
+        if outermost.is_unstored:
+            raise Interrupted("the attempt has failed")
+        try:
+            return await super()._commit(name, value, annotation, ms, mode)
+        except Exception as error:
+            is_excused = isinstance(error, SoftTimeoutError) or excuses(
+                self._run.assigned.type, error
+            )
+            if is_excused or self.rollback:
+                raise
+            step, cause = outermost.step or name, storing_problem(name, error)
+        with self._run.lock:
+            outermost.is_unstored = outermost.is_aborted = True
+            self.tries.add(step, UnstorableResultError(cause), is_final=False, unstored=step)
+            self._stop_unstored(cause)
 
     def patched(self, name: str) -> bool:
         self._validate(STEP_KIND_RUN, name)
@@ -114,6 +155,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
 
     def before_effect(self, call: Call) -> None:
         with self._run.lock:
+            self.progress.has_caught_up = True
             error = sys.exception()
             is_reaction = isinstance(error, Exception) and not self.tries.raised_as(error)
             self._path.before_effect(call.label, self.scopes.top.callers.is_alone, is_reaction)
@@ -124,18 +166,21 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
     def on_rolled_back(self) -> None:
         """If nothing can have compensated for the errors, a plain retry acts as `--failed`."""
         with self._run.lock:
-            if self._path.has_only_uncompensated_errors(self.inference.items.kind_of):
+            is_safe = self._path.has_only_uncompensated_errors(self.inference.items.kind_of)
+            if is_safe and not self.undo_record.unstored:
                 self.log.append_json(RERUN_PREFIX, None)
 
     async def run_undo(
         self, step: Step, function: Callable[[], Any], mode: Mode
     ) -> Exception | None:
+        self.progress.has_caught_up = True
         outcome = await self._retry(step, function, None, self.resume(step.name), mode)
         return outcome.error if isinstance(outcome, FinalError) else None
 
     async def _run_with_retries(self, step: Step, function: Callable[[], Any], mode: Mode) -> Any:
         await self.load(mode)
-        step, annotation = self._named(step, function), annotation_of(function, "return")
+        annotation = annotation_of(function, "return")
+        step = self._named(step, function, annotation)
         if (placeholder := self.skipped_step(step.name)) is not None:
             return placeholder
         with self._step_call(step.name) as call:
@@ -145,9 +190,15 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             elif call and self.must_start(outcome):
                 await self.admit(call, mode)
             outcome = await self._retry(step, function, call, outcome, mode)
-            return step_result(step.name, await self.deliver(outcome, call, mode), annotation)
+            text = await self.deliver(outcome, call, mode)
+        try:
+            return step_result(step.name, text, annotation)
+        except NonRetryableError as error:
+            if self.rollback:
+                raise
+            self._run.abort(error)  # A fallback must not follow a step that has succeeded.
 
-    def _named(self, step: Step, function: Callable[[], Any]) -> Step:
+    def _named(self, step: Step, function: Callable[[], Any], annotation: Any) -> Step:
         """Returns the step under its stored name, and registers its undo."""
         self._validate(STEP_KIND_RUN, step.name)
         if is_nested := step_scope.get() is not None:
@@ -157,19 +208,27 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             *undone, name = self.undo_record.generations(claimed)
             if self.rollback and undone and not self.undo_record.is_announced(name):
                 name = undone.pop()  # Its result may lead to a step whose undo has failed.
-            self.inference.kept.on_step(name, undone)
-            for earlier in undone:
-                self.reach(step_label(earlier))
-                self.replay.counts[step_label(earlier)] += 1
-            step = self._policy.named(step, name)
-            if step.undo and self.log.has(name) and not self.undo_record.is_announced(name):
-                self._announce(name)
+            self.pass_undone(name, undone)
+            step = self.policy.named(step, name)
             if is_nested:
                 self._on_call(step_label(name))
-            elif self.rollback:
-                restore = partial(step_result, name, annotation=annotation_of(function, "return"))
-                self.rollback.undos.collect(step, restore)
+            elif self.rollback or self.log.has(name):
+                self.add_undo(step, lambda text: step_result(name, text, annotation))
             return step
+
+    def pass_undone(self, name: str, undone: list[str]) -> None:
+        self.inference.kept.on_step(name, undone)
+        for earlier in undone:
+            self.reach(step_label(earlier))
+            self.replay.counts[step_label(earlier)] += 1
+
+    def add_undo(self, step: Step, restore: Callable[[str], Any]) -> None:
+        """For a step whose function this run does not call. Hold the run's lock."""
+        has_started = self.log.has(step.name) or not self.rollback
+        if step.undo and has_started and not self.undo_record.is_announced(step.name):
+            self.announce(step.name, 0)
+        if self.rollback:
+            self.rollback.undos.collect(step, restore)
 
     def skipped(self, label: str) -> Any:
         """The placeholder for a call without an outcome, if a rollback skips it, and else None."""
@@ -255,11 +314,13 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         self._run.check()
         self._stop_if_draining(call)
         annotation = annotation_of(function, "return")
-        return UndoableTry(self._run, function, annotation, partial(self._announce, step.name))
+        announce = partial(self.announce, step.name, self.tries.history(step.name).total + 1)
+        return UndoableTry(self._run, function, annotation, announce)
 
-    def _announce(self, name: str) -> str:
+    def announce(self, name: str, try_number: int) -> str:
         with self._run.lock:
-            return self.undo_record.announce(name, self.tries.history(name).total + 1)
+            self.invokes.on_undo()
+            return self.undo_record.announce(name, try_number)
 
     async def _await_nested_turn(self, outcome: Outcome | NextTry) -> None:
         """When an outer step runs again, its parallel steps finish in the order of their commits."""
@@ -287,7 +348,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         with self._run.lock:
             attempt = self.tries.history(step.name).used + 1
             is_from_nested = bool(self.tries.raised_as(error))
-            delay_ms = None if is_from_nested else self._policy.delay_ms(step, attempt, error)
+            delay_ms = None if is_from_nested else self.policy.delay_ms(step, attempt, error)
             history = self.tries.add(step.name, error, is_final=delay_ms is None)
             if delay_ms is None or self._run.skips_backoff:
                 return history.final or NextTry()
@@ -326,6 +387,8 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 if call:
                     self.inference.items.on_error(outcome.step)
                 raise outcome.error
+            if isinstance(outcome, Stored):
+                self.progress.on_stored_result()
             self.inference.kept.on_result(outcome)
             self.tries.on_result(outcome.step.name)
             self.inference.items.on_result(first_generation(outcome.step.name), outcome.step.value)
@@ -359,6 +422,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
 
     def _on_return(self, result: Any) -> Any:
         with self._run.lock:
+            self.progress.has_caught_up = True
             if not self._run.ended.is_set():
                 self._path.on_return()
         return result
@@ -427,7 +491,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             return isinstance(error, ReplayDivergedError) or bool(self.tries.raised_as(error))
 
     def _is_retryable(self, error: Exception) -> bool:
-        return self._policy.is_retryable(error) and not self.ends_task(error)
+        return self.policy.is_retryable(error) and not self.ends_task(error)
 
     def finish(self, error: BaseException | None, will_retry: bool) -> None:
         run = self._run

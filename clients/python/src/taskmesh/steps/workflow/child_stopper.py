@@ -1,0 +1,129 @@
+"""Stops the children of `invoke` before a rollback runs its undos. It uses the background loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from ...errors import NonRetryableError, RefusedError
+from ...gen import task_pb2 as pb
+from ...gen.steps_pb2 import Suspension
+from ...gen.task_family_pb2 import TASK_RELATION_DESCENDANTS
+from ...gen.task_service_pb2 import CancelTaskRequest
+from ..run import UNDOABLE_GRACE_SECONDS, Run
+from ..step_log import RESERVED_PREFIX
+from .child_waits import FAILED, FINISHED
+from .invocations import child_suspension, outcome_of
+from .invoke_record import INVOKED_PREFIX, child_step
+from .notices import add_notice
+from .tries import ENDED_PREFIX
+from .undo_record import ROLLBACK_PREFIX
+from .workflow_steps import WorkflowSteps
+
+#: The mesh wakes the task when a child finishes, but not when it suspends or a descendant finishes.
+POLL_MS = 1_000
+#: After these, a handler may have taken effect although its task has no result.
+UNKNOWN_OUTCOMES = pb.ATTEMPT_OUTCOME_CANCELLED, pb.ATTEMPT_OUTCOME_LOST, pb.ATTEMPT_OUTCOME_LAPSED
+UNSTORED_ERRORS = "UnstorableResultError", "UnusableResult"
+
+Read = Callable[..., Awaitable[Any]]
+
+
+class ChildStopper:
+    def __init__(self, run: Run, steps: WorkflowSteps, get_task: Read, list_tasks: Read) -> None:
+        self._run, self._steps, self._log, self._undos = run, steps, steps.log, steps.undo_record
+        self._get, self._list = get_task, list_tasks
+        #: Unless it is empty, the rollback continues in another run.
+        self.wait = Suspension()
+
+    async def stop_all(self) -> list[str]:
+        """Returns the problems."""
+        names = self._log.step_names()
+        completed = {one.rpartition(":")[2] for one in names if one.startswith("child:")}
+        ids = [id for id, _ in self._log.with_prefix(INVOKED_PREFIX) if id not in completed]
+        problems = await asyncio.gather(*map(self._stop, ids))
+        await self._log.require_markers()
+        return [problem for some in problems for problem in some]
+
+    async def _stop(self, id: str) -> list[str]:
+        step = f"child:{id}"
+        try:
+            child = await self._get(id)
+            if not child.status:
+                self._steps.invokes.on_cancelled(id, self._run.assigned.fence)
+                return []
+            step = child_step(child.type, id)
+            if child.parent != self._run.assigned.task_id or self._undos.undone_at(step) >= 0:
+                return []
+            if child.status not in FINISHED:
+                if not (child.HasField("rollback") or self._is_spared(child, step)):
+                    await self._cancel(id, descendants=False)
+                self.wait.MergeFrom(child_suspension(id))
+                return []
+            tree = await self._stop_descendants(child)
+            return await self._settle(step, child, tree) if tree else []
+        except (RefusedError, NonRetryableError) as error:
+            if isinstance(error, RefusedError) and error.code == "already_ended":
+                raise
+            return self._undos.report_unknown(step, id, f"child {id} was not undone ({error})")
+
+    def _is_spared(self, child: pb.Task, step: str) -> bool:
+        """Like a step with an undo, it gets time to finish, so that its result can be undone."""
+        is_running = child.status == pb.TASK_STATUS_RUNNING and not child.has_undos
+        if not (is_running and self._undos.is_announced(step)):
+            return False
+        name = f"{RESERVED_PREFIX}grace:{self._log.last_position(ROLLBACK_PREFIX)}"
+        if self._steps.suspender.has_finished(name):
+            return False
+        if not self.wait.sleeps:
+            grace = self._steps.open_limit(name, round(UNDOABLE_GRACE_SECONDS * 1000))
+            self.wait.MergeFrom(grace.suspension)
+        self.wait.snooze_ms = POLL_MS
+        return True
+
+    async def _cancel(self, id: str, descendants: bool) -> None:
+        request = CancelTaskRequest(id=id, descendants=descendants)
+        await self._run.change(lambda node: node.tasks.CancelTask, request, "already_ended")
+
+    async def _stop_descendants(self, child: pb.Task) -> list[pb.Task]:
+        """Returns the child and its failed descendants, or nothing while any is unfinished."""
+        tree, cursor = [child], None
+        is_cut_off = child.status == pb.TASK_STATUS_CANCELLED and not child.HasField("rollback")
+        while is_cut_off and child.children.total and cursor != "":
+            page = await self._list(child.id, relation=TASK_RELATION_DESCENDANTS, cursor=cursor)
+            if any(one.status not in FINISHED for one in page.results):
+                await self._cancel(child.id, descendants=True)
+                self.wait.MergeFrom(Suspension(children=True, descendants=True, snooze_ms=POLL_MS))
+                return []
+            tree += [await self._get(one.id) for one in page.results if one.status in FAILED]
+            cursor = page.next_cursor
+        return [one for one in tree if one.status]
+
+    async def _settle(self, step: str, child: pb.Task, tree: list[pb.Task]) -> list[str]:
+        log, tries, has_undo = self._log, self._steps.tries, self._undos.is_announced(step)
+        if failed := [one.id for one in tree if one.rollback.state == "failed"]:
+            return [f"the rollback of child {id} failed, so retry it first" for id in failed]
+        outcome, history = outcome_of(child, child.type), tries.history(step)
+        if isinstance(outcome, str) and has_undo and not history.final:
+            await log.flush(log.append(step, outcome))
+            self.wait.snooze_ms = 0  # The replay needs the result among its stored steps.
+            return []
+        may_have_effect = isinstance(outcome, str) or any(map(_is_outcome_unknown, tree))
+        if may_have_effect and has_undo:
+            return self._undos.report_unknown(step, child.id, f"child {child.id} was interrupted")
+        is_cancelled = child.status == pb.TASK_STATUS_CANCELLED
+        if may_have_effect or (is_cancelled and child.history and not child.HasField("rollback")):
+            add_notice(log, "unstopped-child", child.type)
+        if history.total or isinstance(outcome, str):
+            return []
+        if not is_cancelled and (final := tries.add(step, outcome, is_final=True).final):
+            log.mark(ENDED_PREFIX + final.id)
+        else:
+            self._steps.invokes.on_cancelled(child.id, self._run.assigned.fence)
+        return []
+
+
+def _is_outcome_unknown(task: pb.Task) -> bool:
+    was_running = any(one.outcome in UNKNOWN_OUTCOMES for one in task.history[-1:])
+    return (was_running or task.error.name in UNSTORED_ERRORS) and not task.HasField("rollback")
