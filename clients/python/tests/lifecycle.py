@@ -47,6 +47,10 @@ class FaultyMesh(SlowMesh):
             page.task.status = task_pb2.TASK_STATUS_RUNNING
         return page
 
+    async def change(self, method: Any, request: Any) -> None:
+        """A child finishes before its cancellation arrives."""
+        self._child_ends[request.id] = 0
+
     def resume(self, suspension: Any) -> None:
         for name in [one for one in suspension.events if one.startswith("taskmesh:child:")]:
             suspension.events.remove(name)

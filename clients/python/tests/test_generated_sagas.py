@@ -76,7 +76,7 @@ class Saga:
         self._simulation.run(orders, is_workflow=True)
         actions = ["charge"] * self._months + ["ship"]
         self._expect([f"{action} {item}" for action in actions for item in self._items])
-        assert not [name for _, name in self._mesh.steps if "notice" in name], self._description
+        assert all("unconfirmed-step" in one for one in self._notices()), self._description
 
     async def _order(self, item: str) -> None:
         ctx, refund = current_task(), partial(self._call, "refund")
@@ -106,9 +106,7 @@ class Saga:
             raise NonRetryableError(mishap) if mishap == "declined" else OSError(mishap)
         id = self._provider.call(action, subject, key)
         await io(self._random.uniform(0.01, 1))
-        # A step that has failed is not undone, so nothing may prevent its next try.
-        is_retried = self._style == "loop" and "cancel" not in self._faults
-        if mishap == "lost response" and (is_retried or action == "refund"):
+        if mishap == "lost response":
             raise OSError(mishap)
         return object() if mishap == "unstorable" else id
 
@@ -119,7 +117,7 @@ class Saga:
         if "reverse any effect" in message:
             self._reverse_reported(message)
         elif not message.startswith("UndoFailedError"):
-            self._expect([])
+            self._expect([], reported=" ".join(self._notices()).replace("invoice", "charge"))
         expected = "cancelled", "declined", "reverse any effect", "UnstorableResultError"
         assert any(one in message for one in expected), (self._stops, self._description)
         return "failed" if "--failed" in message else self._random.choice(["retry", "failed"])
@@ -133,10 +131,14 @@ class Saga:
             if id in named or (is_named and f'"{id}"' not in stored):
                 del self._provider.effects[id]
 
-    def _expect(self, effects: list[str]) -> None:
+    def _notices(self) -> list[str]:
+        return [name for _, name in self._mesh.steps if name.startswith("taskmesh:notice:")]
+
+    def _expect(self, effects: list[str], reported: str = "") -> None:
         self._simulation.clock.now += 1_000  # A child that was left running finishes.
         self._mesh.advance()
-        if self._provider.state != sorted(effects):
+        state = [one for one in self._provider.state if one.replace(" ", ":") not in reported]
+        if state != sorted(effects):
             provider = self._provider
             raise WrongEffects(provider.state, provider.history, self._stops, self._description)
 

@@ -5,6 +5,7 @@ TASKMESH_PROGRAMS sets the number of programs, and TASKMESH_SEED the first seed.
 
 import asyncio
 import os
+import re
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -78,11 +79,11 @@ class Program:
         assert (ending, self._problems) == (("completed", None), []), self._description
         assert self._charged == self._keys("charge"), self._description
         assert len(mesh._children) == len(self._keys("invoke") | self._keys("submit"))
-        names = [name for _, name in mesh.steps if "~" not in name and "/" not in name]
+        names = {name.partition("~")[0] for _, name in mesh.steps if "/" not in name}
         counts = Counter(name.partition("#")[0] for name in names)
         for name in {*self._operations} - {"invoke", "submit"}:
             assert counts[name] == len(self._keys(name)), (name, self._description)
-        notices = [name for name in names if "notice" in name]
+        notices = [name for name in names if re.search("notice:(shared|path|kept)", name)]
         assert self._deploy or not notices, self._description
 
     def _keys(self, operation: str) -> set[str]:

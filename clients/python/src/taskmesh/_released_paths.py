@@ -10,6 +10,7 @@ LATER_MODULES = (
     "taskmesh.steps.inference",
     "taskmesh.steps.mode",
     "taskmesh.steps.plain",
+    "taskmesh.steps.relatives",
     "taskmesh.steps.workflow",
     "taskmesh.worker.worker",
 )

@@ -6,23 +6,19 @@ import hashlib
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
-from functools import partial
 from typing import Any, Generic, Literal, TypeVar
 
 from ..errors import RefusedError, require_readable
 from ..gen import task_pb2
-from ..gen.task_family_pb2 import (
-    TASK_RELATION_DEPENDENCIES,
-    ListTaskResultsRequest,
-    RelatedResult,
-)
-from ..gen.task_service_pb2 import GetTaskRequest, SubmitTaskRequest, SubmitTaskResponse
+from ..gen.task_family_pb2 import TASK_RELATION_DEPENDENCIES, RelatedResult
+from ..gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
 from ..listing import Listing, Page
 from ..task_info import ChildCounts, ErrorCause, Status, status_of
 from ..transport.connection import Connection
 from ..transport.writes import CROCKFORD
 from ..values import json_of
 from .mode import Mode
+from .relatives import Relatives
 from .run import Interrupted, Run
 from .step_runner import stored_value
 
@@ -74,8 +70,7 @@ class Family(ABC, Generic[S]):
 
     def __init__(self, run: Run, result_types: ResultTypes) -> None:
         self._run, self._result_types = run, result_types
-        #: A read at this log index sees every child submitted so far.
-        self._index = run.assigned.fence
+        self._relatives = Relatives(run)
 
     @abstractmethod
     def adopt(self, task: SubmitTaskRequest, key: str | None) -> S:
@@ -122,33 +117,15 @@ class Family(ABC, Generic[S]):
             if error.code != "gone":
                 raise
             return SubmitTaskResponse()
-        self._index = max(self._index, response.index)
+        self._relatives.index = max(self._relatives.index, response.index)
         return response
 
     def dependencies(self) -> Listing[TaskResult]:
         return Listing(self._run, self._dependencies_page)
 
     async def _dependencies_page(self, cursor: str) -> Page[TaskResult]:
-        page = await self._list(relation=TASK_RELATION_DEPENDENCIES, cursor=cursor)
+        page = await self._relatives.page(relation=TASK_RELATION_DEPENDENCIES, cursor=cursor)
         return map(self._result_of, page.results), page.next_cursor
-
-    async def _list(self, id: str = "", **fields: Any) -> Any:
-        run, id = self._run, id or self._run.assigned.task_id
-        request = ListTaskResultsRequest(id=id, min_index=self._index, **fields)
-        return await run.retrying(
-            partial(run.connection.read, lambda node: node.tasks.ListTaskResults, request)
-        )
-
-    async def _get(self, id: str, linearizable: bool = False) -> Any:
-        """Returns an empty RelatedResult if the task does not exist."""
-        request = GetTaskRequest(id=id, min_index=self._index, linearizable=linearizable)
-        read = partial(self._run.connection.read, lambda node: node.tasks.GetTask, request)
-        try:
-            return (await self._run.retrying(read)).task
-        except RefusedError as error:
-            if error.code not in ("not_found", "gone"):
-                raise
-            return RelatedResult(id=id)
 
     def _result_of(self, task: RelatedResult) -> TaskResult:
         """Runs lazily in the handler's thread, because restoring calls application code."""

@@ -7,19 +7,18 @@ from functools import partial
 from typing import Any
 
 from ..errors import TaskmeshError
-from ..gen.task_family_pb2 import TASK_RELATION_CHILDREN, ListTaskResultsRequest
 from .family import Family, ResultTypes
 from .inference.heuristics import Heuristics
 from .mode import Mode, block_on
 from .plain.plain_family import PlainFamily
 from .plain.plain_steps import PlainSteps
-from .run import Run, step_scope
+from .relatives import Relatives
+from .run import Run
 from .run_writer import RunWriter
 from .step_log import StepLog
 from .step_options import Step
 from .workflow.event_slots import TASK_CLASSES
 from .workflow.policy import Policy
-from .workflow.rejections import tracked
 from .workflow.start_order import StartOrder
 from .workflow.workflow_family import WorkflowFamily
 from .workflow.workflow_steps import WORKFLOW_MARKER, WorkflowSteps
@@ -48,34 +47,31 @@ class Link:
         self.steps_if_used: PlainSteps | WorkflowSteps | None = None
         self._family: Family[Any] | None = None
 
-    def load(self) -> None:
+    async def load(self, mode: Mode) -> None:
         """Reads the rules of a resumed task. Call it before any application code."""
         if not self._knows_rules:
-            self.run.run(self._read_rules())
-
-    async def aload(self) -> None:
-        if not self._knows_rules:
-            await self.run.arun(self._read_rules())
+            await mode.call(self.run, self._read_rules())
 
     def call(self, handler: Callable[[], Any]) -> Any:
         if (workflow := self.workflow) is None:
             return handler()
-        block_on(self._stop_children(workflow, Mode.BLOCKING))
-        return workflow.run_handler(handler)
+        block_on(self._before_handler(workflow, Mode.BLOCKING))
+        call = partial(workflow.rollback.run, handler) if workflow.rollback else handler
+        return workflow.on_return(workflow.scopes.call(call))
 
     async def acall(self, handler: Callable[[], Awaitable[Any]]) -> Any:
         if (workflow := self.workflow) is None:
             return await handler()
-        await self._stop_children(workflow, Mode.ASYNC)
-        return await workflow.arun_handler(handler)
+        await self._before_handler(workflow, Mode.ASYNC)
+        call = partial(workflow.rollback.arun, handler) if workflow.rollback else handler
+        return workflow.on_return(await workflow.scopes.acall(call))
 
-    async def _stop_children(self, workflow: WorkflowSteps, mode: Mode) -> None:
-        if workflow.rollback and isinstance(family := self.family, WorkflowFamily):
+    async def _before_handler(self, workflow: WorkflowSteps, mode: Mode) -> None:
+        if workflow.rollback is None:
+            for cause in workflow.undo_record.unstored.values():
+                workflow.stop_unstored(cause)
+        elif isinstance(family := self.family, WorkflowFamily):
             workflow.rollback.undos.problems += await family.stop_invoked(mode)
-
-    def track_rejections(self, outcomes: list[Any]) -> list[Any]:
-        scope = step_scope.get() or self.run.scope
-        return tracked(scope, outcomes) if self._is_workflow else outcomes
 
     @property
     def resets_attempts(self) -> bool:
@@ -124,14 +120,8 @@ class Link:
             # A plain handler may have no steps. Otherwise its first one reports the error.
             if self._is_workflow:
                 raise
-        is_new_workflow = self._is_workflow and not log.records() and not await self._has_children()
+        is_new_workflow = self._is_workflow and not log.records()
+        if is_new_workflow:
+            is_new_workflow = not (await Relatives(self.run).page(limit=1)).children.total
         self._select_rules(is_new_workflow or log.has(WORKFLOW_MARKER))
         self._knows_rules = True
-
-    async def _has_children(self) -> bool:
-        run, task = self.run, self.run.assigned
-        request = ListTaskResultsRequest(
-            id=task.task_id, min_index=task.fence, relation=TASK_RELATION_CHILDREN, limit=1
-        )
-        read = partial(run.connection.read, lambda node: node.tasks.ListTaskResults, request)
-        return bool((await run.retrying(read)).children.total)

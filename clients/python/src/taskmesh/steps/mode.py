@@ -8,6 +8,7 @@ from collections.abc import Coroutine
 from enum import Enum, auto
 from typing import Any, TypeVar, cast
 
+from ..transport.background import BackgroundLoop
 from .run import Run
 
 T = TypeVar("T")
@@ -18,7 +19,7 @@ class Mode(Enum):
     BLOCKING = auto()
     ASYNC = auto()
 
-    async def call(self, run: Run, work: Coroutine[Any, Any, T]) -> T:
+    async def call(self, run: Run | BackgroundLoop, work: Coroutine[Any, Any, T]) -> T:
         """Runs the work in the background loop."""
         return run.run(work) if self is Mode.BLOCKING else await run.arun(work)
 

@@ -14,13 +14,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, NoReturn, TypeVar
 
-from ..errors import (
-    NonRetryableError,
-    RefusedError,
-    ReplayDivergedError,
-    TaskmeshError,
-    UnavailableError,
-)
+from ..errors import NonRetryableError, RefusedError, ReplayDivergedError, UnavailableError
 from ..gen.external_worker_service_pb2 import TaskToRun
 from ..gen.steps_pb2 import Suspension
 from ..transport.connection import Connection
@@ -53,8 +47,6 @@ class Scope:
     step: str | None = None
     #: The number of children without a `key`, by the digest of their input.
     occurrences: dict[str, int] = field(default_factory=dict)
-    #: In a workflow: the errors that each `submit_many` has returned and nothing has read.
-    rejections: list[dict[int, TaskmeshError]] = field(default_factory=list)
     parent: Scope | None = None
     #: Whether nothing awaits the step's function any more.
     is_aborted: bool = False
@@ -329,6 +321,9 @@ class Run:
                 if self.is_stopped():
                     raise RefusedError("already_ended", "the attempt has ended") from error
                 await asyncio.sleep(max(RETRY_SECONDS, error.retry_after or 0))
+
+    async def read(self, method: Method, request: Any) -> Any:
+        return await self.retrying(lambda: self.connection.read(method, request))
 
     async def change(self, method: Method, request: Any, harmless_code: str) -> None:
         try:

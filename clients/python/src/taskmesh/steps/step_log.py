@@ -21,8 +21,8 @@ from ..gen.steps_pb2 import (
     StepKind,
     StepWrite,
 )
-from ..gen.task_service_pb2 import GetTaskRequest
 from ..transport.mesh import UPGRADE
+from .relatives import Relatives
 from .run import Run
 
 #: Stored steps have lower positions, and those of this run have higher ones.
@@ -31,6 +31,8 @@ END_OF_REPLAY = 2**20
 RESERVED_PREFIX = "taskmesh:"
 RECORD_PREFIX = f"{RESERVED_PREFIX}record:"
 FAILED_PREFIX = f"{RESERVED_PREFIX}failed:"
+#: The try was the step's last, whatever the policy is now.
+FINAL_PREFIX = f"{RESERVED_PREFIX}final:"
 RETHROWN_PREFIX = f"{RESERVED_PREFIX}rethrown:"
 UNUSED_PREFIX = f"{RESERVED_PREFIX}unused:"
 NOTICE_PREFIX = f"{RESERVED_PREFIX}notice:"
@@ -267,11 +269,10 @@ class StepLog:
         request = ListTaskStepsRequest(
             id=run.assigned.task_id, fence=run.assigned.fence, supports_undo=True
         )
-        read = partial(run.connection.read, lambda node: node.tasks.ListTaskSteps, request)
         steps: list[Step] = []
         has_more = True
         while has_more:
-            page = await run.retrying(read)
+            page = await run.read(lambda node: node.tasks.ListTaskSteps, request)
             require_readable(page, "the task's steps")
             steps += page.steps
             request.cursor, has_more = page.next_cursor, bool(page.next_cursor)
@@ -280,14 +281,9 @@ class StepLog:
     async def _read(self) -> None:
         steps = await self.fetch() if self._run.assigned.resumed else []
         if any(s.status == STEP_STATUS_WAITING and s.name.startswith(TIMER_PREFIX) for s in steps):
-            self.assigned_at_ms = self.newest_at_ms = await self._fetch_start()
+            task = await Relatives(self._run).get(self._run.assigned.task_id)
+            self.assigned_at_ms = self.newest_at_ms = task.started_at_ms
         self._index(steps)
-
-    async def _fetch_start(self) -> int:
-        run = self._run
-        request = GetTaskRequest(id=run.assigned.task_id, min_index=run.assigned.fence)
-        read = partial(run.connection.read, lambda node: node.tasks.GetTask, request)
-        return int((await run.retrying(read)).task.started_at_ms)
 
     def _index(self, steps: list[Step]) -> None:
         for position, step in enumerate(steps):

@@ -227,7 +227,7 @@ async def prepare_coroutine(
     start_run(task, assigned, current)
     if assigned.resumed:
         with suppress(TaskmeshError):
-            await current._worker_link.aload()
+            await current._worker_link.load(Mode.ASYNC)
 
 
 async def run_coroutine(task: Task[..., Any], current: ObservedTask) -> Outcome:
@@ -260,7 +260,7 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
     link, run = current._worker_link, current._worker_link.run
     run.attach_current_task()
     try:
-        await link.aload()
+        await link.load(Mode.ASYNC)
         with (
             link.writer,
             running(current),
@@ -291,7 +291,7 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
 def call_function(task: Task[..., Any], current: CurrentTask) -> str:
     link, run = current._worker_link, current._worker_link.run
     try:
-        link.load()
+        block_on(link.load(Mode.BLOCKING))
         with (
             link.writer,
             running(current),

@@ -34,6 +34,10 @@ class Identity:
     follows_join: bool = False
 
     @property
+    def exact_key(self) -> tuple[str, ...]:
+        return "exact", self.values, self.cause, self.path
+
+    @property
     def numbered(self) -> str:
         return numbered(self.name, self.number)
 

@@ -62,10 +62,9 @@ class KeptResults(StaleResults):
         self._redone: dict[str, list[str]] = {}
         self._changed: list[Undone] = []
         self._old_ids, self._new_ids = IdIndex(), IdIndex()
-        self._independent: set[str] = set()
         #: By the name of its step: the type of an invoked child, and its position.
         self._children: dict[str, tuple[str, float]] = {}
-        self._has_candidate = self._has_reported = False
+        self._has_reported = False
 
     def on_step(self, name: str, undone: list[str]) -> None:
         if undone and not self._record.is_rolling_back:
@@ -80,7 +79,6 @@ class KeptResults(StaleResults):
             self._require_accepted(f'a child of type "{type}"', source, source)
         if step and self._changed:
             self._children[step] = type, position
-            self._independent.update([] if data else [step])
         elif data:
             self._report_if_kept(type, position)
 
@@ -90,9 +88,7 @@ class KeptResults(StaleResults):
             subject, position = self._children.get(name, (name, outcome.position))
             if source := self._old_ids.source_of(text, position):
                 self._require_accepted(f'step "{name}"', source, name)
-                self._report(subject)
-            elif name not in self._independent:
-                self._report_if_kept(subject, position)
+            self._report_if_kept(subject, position)
         earlier = self._redone.pop(name, [])
         for old in filter(None, map(self._log.find, earlier)):
             if _parsed(old.step.value) != (new := _parsed(text)):
@@ -129,12 +125,9 @@ class KeptResults(StaleResults):
 
     def _report_if_kept(self, subject: str, position: float) -> None:
         """Only the first counts, or each replay would report the next one."""
-        if not self._has_candidate and any(_covers(one, position) for one in self._changed):
-            self._report(subject)
-
-    def _report(self, subject: str) -> None:
-        self._has_candidate = True
-        self._has_reported = self._has_reported or add_notice(self._log, "kept-result", subject)
+        if not self._has_reported and any(_covers(one, position) for one in self._changed):
+            self._has_reported = True
+            add_notice(self._log, "kept-result", subject)
 
 
 def _covers(undone: Undone, position: float) -> bool:

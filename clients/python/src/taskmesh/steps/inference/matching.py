@@ -12,6 +12,7 @@ import sys
 import traceback
 from collections import Counter, defaultdict
 from collections.abc import Iterator
+from functools import cached_property
 from itertools import islice
 from types import CodeType
 
@@ -39,9 +40,9 @@ class RecordedName:
         self.next_number = self.next_new_number = 1
         #: Who has made the latest call, and when.
         self.latest: tuple[Actor, float] | None = None
-        self._unclaimed: defaultdict[Key, dict[Identity, None]] = defaultdict(dict)
-        #: How many calls have each key, including the claimed and the new ones.
-        self._counts: Counter[Key] = Counter()
+        self.uncounted: list[Identity] = []
+        self._counted: Counter[Key] = Counter()
+        self._claimed: list[Identity] = []
         #: The recorded calls that went to a call with another path or other values.
         self._guesses: dict[Key, tuple[Identity, Actor]] = {}
         self._recorded_ids: set[str] = set()
@@ -55,16 +56,26 @@ class RecordedName:
         self._recorded_values.add(call.values)
         self._recorded_paths.add(call.path)
         self.is_shared |= call.is_shared
-        for key in _keys_of(call):
-            self._unclaimed[key][call] = None
-            self._counts[key] += 1
+        self.uncounted.append(call)
 
-    def add_new(self, call: Identity) -> None:
-        self._counts.update(_keys_of(call))
+    @cached_property
+    def _index(self) -> defaultdict[Key, dict[Identity, None]]:
+        """The unclaimed calls. A distinct name needs neither this nor the counts."""
+        index = defaultdict[Key, dict[Identity, None]](dict)
+        for call in self.calls.values():
+            for key in _keys_of(call):
+                index[key][call] = None
+        return index
+
+    @property
+    def _counts(self) -> Counter[Key]:
+        """How many calls have each key, including the claimed and the new ones."""
+        while self.uncounted:
+            self._counted.update(_keys_of(self.uncounted.pop()))
+        return self._counted
 
     def claim(self, recorded: Identity, call: Identity, caller: Actor) -> None:
-        for key in _keys_of(recorded):
-            self._unclaimed[key].pop(recorded, None)
+        self._claimed.append(recorded)
         self._has_stable_ids |= self.shares_item(recorded, call)
         if (key := _owner_key(recorded, caller)) != _owner_key(call, caller):
             self._guesses[key] = recorded, caller
@@ -107,7 +118,7 @@ class RecordedName:
         return any(self._with("path", call.path))
 
     def exact(self, call: Identity) -> Identity | None:
-        return next(self._with("exact", call.values, call.cause, call.path), None)
+        return next(self._with(*call.exact_key), None)
 
     def find(self, call: Identity, caller: Actor, is_in_order: bool) -> Identity | None:
         """:param is_in_order: whether the replay has repeated the recorded order so far"""
@@ -222,13 +233,16 @@ class RecordedName:
                 yield from self._with(*key)
 
     def _with(self, *key: str) -> Iterator[Identity]:
-        return islice(self._unclaimed.get(key, ()), MAX_CANDIDATES)
+        while self._claimed:
+            for own in _keys_of(recorded := self._claimed.pop()):
+                self._index[own].pop(recorded, None)
+        return islice(self._index.get(key, ()), MAX_CANDIDATES)
 
 
 def _keys_of(call: Identity) -> list[Key]:
     return [
         ("any",),
-        ("exact", call.values, call.cause, call.path),
+        call.exact_key,
         ("values cause", call.values, call.cause),
         ("values path", call.values, call.path),
         ("values", call.values),

@@ -20,7 +20,6 @@ from ..workflow.undo_record import UndoRecord, first_generation
 from .actors import Actors
 from .call_sites import call_site
 from .fingerprints import describe
-from .interface import FailedItems
 from .item_errors import ItemErrors
 from .trace import Place, Trace, Traced
 
@@ -29,13 +28,14 @@ TRACE_PREFIX = f"{RESERVED_PREFIX}trace:"
 MAX_CALLS_PER_MARKER = 150
 
 
-class Reruns(FailedItems):
+class Reruns(ItemErrors):
     """Sees the handler's own calls. Hold the run's lock."""
 
     callers: Actors
 
     def __init__(self, run: Run, log: StepLog, undos: UndoRecord) -> None:
-        self._run, self._log, self._errors = run, log, ItemErrors()
+        super().__init__()
+        self._run, self._log = run, log
         self._counts: Counter[tuple[int, str]] = Counter()
         #: The arguments of a call are only digested once there has been an error.
         self._open: dict[str, tuple[int, str, int, Any]] = {}
@@ -79,12 +79,6 @@ class Reruns(FailedItems):
         else:
             self._open[stored_name] = call
 
-    def on_call(self, label: str) -> None:
-        self._errors.on_call(label)
-
-    def alongside(self, raised: list[str]) -> set[str]:
-        return self._errors.alongside(raised)
-
     def kind_of(self, label: str) -> str:
         return re.split(r"(?<!'child):|[\d#~@/]|'$|' ", label)[0]
 
@@ -100,7 +94,7 @@ class Reruns(FailedItems):
 
     def on_error(self, step: str) -> None:
         if self.callers.current().is_sequential:
-            self._errors.on_error(step)
+            super().on_error(step)
         self._mark_failed(first_generation(step))
 
     def _mark_failed(self, step: str) -> None:

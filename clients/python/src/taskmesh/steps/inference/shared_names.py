@@ -21,7 +21,6 @@ from .fingerprints import describe
 from .identities import Identities, Identity
 from .matching import RecordedName
 from .reruns import Reruns
-from .worker_loops import reads_queue
 
 #: How long an unknown job waits for the handler to start the recorded ones.
 JOB_START_SECONDS = 0.25
@@ -61,8 +60,6 @@ class SharedNames(Names):
             name, passed = self._reruns.rename(kind, name, function, is_shared)
             self._used.update((kind, one) for one in passed)
         known = self._names[kind, name]
-        if caller.code and not caller.takes_any_item:
-            caller.takes_any_item = reads_queue(caller.code)
         number = known.next_number = self._free_number(kind, name)
         if number in known.calls or not self.callers.is_alone:
             known.is_shared |= known.latest is not None and not caller.follows(*known.latest)
@@ -131,18 +128,23 @@ class SharedNames(Names):
         call.is_shared = known.is_shared
         if caller.is_pooled and call.kind == STEP_KIND_RUN and known.has_twin(call):
             add_notice(self._log, "shared-name", call.name)
-        known.add_new(call)
+        known.uncounted.append(call)
         self._identities.add(call)
         return number
 
     def _recorded(self, call: Identity, caller: Actor, known: RecordedName) -> Identity | None:
+        if not known.calls:
+            return None
+        following = known.calls.get(known.next_number)
+        if following and len(known.calls) == 1 and following.exact_key == call.exact_key:
+            return following
         if known.is_shared and (exact := known.exact(call)):
             return exact
         if not caller.is_pooled and known.has_changed_worker(call, caller):
             self.callers.mark_as_pool(caller.owner.code)
         if known.is_shared and (taken := known.misassigned(call, caller)):
             self._stop(call, f"another branch has received {taken.numbered!r}")
-        if (following := known.calls.get(known.next_number)) is None:
+        if following is None:
             # The call is new, was sequential, or was recorded by an earlier release.
             return None
         if not known.is_shared:
@@ -152,14 +154,8 @@ class SharedNames(Names):
         is_only_job = self._run.scope.jobs == 1 == len(self._identities.paths)
         is_in_order = (bool(caller.seat) or is_only_job) and self._replay.is_in_order
         if found := known.find(call, caller, is_in_order):
-            has_moved = found.path != call.path and found.cause != call.cause
-            if has_moved and found.values != call.values and not known.shares_item(found, call):
-                add_notice(self._log, "shared-name", call.name)
             return found
-        if caller.is_pooled:
-            if all(one.shape != call.shape for one in known.calls.values()):
-                add_notice(self._log, "shared-name", call.name)
-        elif known.orphans(caller):
+        if not caller.is_pooled and known.orphans(caller):
             self._stop(call, "this replay cannot tell which of the recorded calls it is making")
         known.is_shared = True
         return None

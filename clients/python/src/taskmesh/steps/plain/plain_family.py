@@ -7,19 +7,14 @@ import hashlib
 import json
 import math
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from functools import cached_property, partial
 from typing import cast
 
 from ...errors import NonRetryableError, RefusedError
 from ...gen.steps_pb2 import Suspension
-from ...gen.task_family_pb2 import (
-    TASK_RELATION_CHILDREN,
-    TASK_RELATION_DESCENDANTS,
-    RelatedResult,
-)
+from ...gen.task_family_pb2 import TASK_RELATION_CHILDREN, TASK_RELATION_DESCENDANTS
 from ...gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
 from ...listing import Listing, Page
 from ...task_info import ChildCounts, status_of
@@ -27,7 +22,7 @@ from ...transport.connection import Connection
 from ...values import json_of, restore
 from ..family import TIMESTAMP_LENGTH, Children, Family, ResultTypes, TaskResult, child_id
 from ..mode import Mode
-from ..replay.branches import Branch, Call, digest
+from ..replay.branches import Branch, digest
 from ..run import Run, Scope, current_branch, step_scope
 from ..step_log import RESERVED_PREFIX, RETHROWN_PREFIX, Stored
 from ..suspender import OpenWait
@@ -138,8 +133,6 @@ class PlainFamily(Family[SubmissionSite]):
         self._others: dict[str, tuple[set[str], str]] = {}
         #: The checkpoints before which unchanged code has no step left to run.
         self._sequential_checkpoints: set[str] = set()
-        #: The markers with NEXT_STEP_SUFFIX or REOPENED_SUFFIX that this run has written.
-        self._written_markers: set[str] = set()
         #: In a replay: the IDs of the children that this run has submitted.
         self._claimed: set[str] = set()
         #: By type, the IDs of the existing children by their data.
@@ -183,7 +176,9 @@ class PlainFamily(Family[SubmissionSite]):
     async def wait(self, descendants: bool, mode: Mode) -> Children:
         steps = self._steps
         await steps.load(mode)
-        with self._waiting(descendants) as (wait, call):
+        self._run.require_outside_step("wait for children")
+        with steps.call(f"wait_for_children {self._run.branches.current().key}".rstrip()) as call:
+            wait = self._next_wait(descendants)
             rank = self._rank_of(wait)
             if rank is None:
                 await steps.replay.admit(call, mode)
@@ -202,16 +197,6 @@ class PlainFamily(Family[SubmissionSite]):
     def _open_wait(self, wait: Wait) -> OpenWait:
         suspension = Suspension(children=True, descendants=wait.descendants)
         return OpenWait(suspension, lambda *_: self._check_finished(wait, is_poll=True))
-
-    @property
-    def _label(self) -> str:
-        return f"wait_for_children {self._run.branches.current().key}".rstrip()
-
-    @contextmanager
-    def _waiting(self, descendants: bool) -> Iterator[tuple[Wait, Call]]:
-        self._run.require_outside_step("wait for children")
-        with self._steps.call(self._label) as call:
-            yield self._next_wait(descendants), call
 
     def _next_wait(self, descendants: bool) -> Wait:
         with self._run.lock:
@@ -287,8 +272,6 @@ class PlainFamily(Family[SubmissionSite]):
             self._confirmed.append(suffix)
             if response.created:
                 self._creators.add(site.branch.key)
-            if response.created and self._run.assigned.resumed:
-                self._steps.new_children[site.caller] = task.type
         return response
 
     def _read_checkpoint(self, name: str) -> None:
@@ -320,15 +303,13 @@ class PlainFamily(Family[SubmissionSite]):
         if site.is_in_step:
             marker = self._log.find(name + NEXT_STEP_SUFFIX)
             return marker is not None and json.loads(marker.step.value) == site.sequential_step
-        return not isinstance(await self._get(task.id), RelatedResult)
+        return bool((await self._relatives.get(task.id)).status)
 
     def _mark_step_after_wait(self, site: SubmissionSite) -> None:
         """A replay skips the step, so only a marker shows that its children follow the wait."""
         if site.waits and site.sequential_step is not None:
             marker = _checkpoint_after(site.waits - 1) + NEXT_STEP_SUFFIX
-            if not self._log.has(marker) and marker not in self._written_markers:
-                self._written_markers.add(marker)
-                self._log.append_marker(marker, json_of(site.sequential_step))
+            self._log.mark(marker, json_of(site.sequential_step))
 
     async def _match_unlisted(self, task: SubmitTaskRequest, site: SubmissionSite) -> None:
         """Handles a child that a deploy may have added, or given another identity."""
@@ -339,7 +320,7 @@ class PlainFamily(Family[SubmissionSite]):
         has_waited = self._waits == site.waits and self._log.has(site.checkpoint + WAITING_SUFFIX)
         if not (ahead or has_passed or has_waited):
             return
-        if not isinstance(await self._get(task.id), RelatedResult):
+        if (await self._relatives.get(task.id)).status:
             return
         siblings = {} if task.unique_key else await self._siblings_of(task.type)
         twins = set(siblings.get(_data_digest(task.data), ())) - self._claimed
@@ -349,9 +330,8 @@ class PlainFamily(Family[SubmissionSite]):
         if has_passed and (not is_exact or self._is_new_before_wait(task, site)):
             for waits in list(self._unclaimed_waits):
                 stored, _ = self._latest_checkpoint(_checkpoint_after(waits))
-                if stored and waits >= site.waits and not self._is_reopened(stored):
-                    self._written_markers.add(marker := stored.step.name + REOPENED_SUFFIX)
-                    self._log.append_marker(marker)
+                if stored and waits >= site.waits:
+                    self._log.mark(stored.step.name + REOPENED_SUFFIX)
 
     def _adopt_twin(
         self, task: SubmitTaskRequest, site: SubmissionSite, twins: set[str], ahead: set[str]
@@ -398,8 +378,7 @@ class PlainFamily(Family[SubmissionSite]):
         return self._steps.replay.record.ranks.get(start, math.inf) > self._log.position_of(earlier)
 
     def _is_reopened(self, checkpoint: Stored) -> bool:
-        marker = checkpoint.step.name + REOPENED_SUFFIX
-        return marker in self._written_markers or self._log.has(marker)
+        return self._log.has_marker(checkpoint.step.name + REOPENED_SUFFIX)
 
     async def _siblings_of(self, type: str) -> dict[str, list[str]]:
         async with self._reading_siblings:
@@ -408,11 +387,11 @@ class PlainFamily(Family[SubmissionSite]):
             by_data: dict[str, list[str]] = {}
             cursor, count = "", 0
             while count < MAX_SIBLINGS:
-                page = await self._list(relation=TASK_RELATION_CHILDREN, cursor=cursor, limit=100)
+                page = await self._relatives.page(cursor=cursor, limit=100)
                 ids = [child.id for child in page.results if child.type == type]
                 count += len(ids)
-                for child in await asyncio.gather(*map(self._get, ids)):
-                    if not isinstance(child, RelatedResult):
+                for child in await asyncio.gather(*map(self._relatives.get, ids)):
+                    if child.status:
                         by_data.setdefault(_data_digest(child.data), []).append(child.id)
                 if not (cursor := page.next_cursor):
                     break
@@ -471,9 +450,9 @@ class PlainFamily(Family[SubmissionSite]):
         return stored, WaitOutcome(restore(value, ChildCounts, name), value.get("tree"), revision)
 
     async def _count(self, descendants: bool) -> WaitOutcome:
-        page = children = await self._list(relation=TASK_RELATION_CHILDREN, limit=1)
+        page = children = await self._relatives.page(limit=1)
         if descendants:
-            page = await self._list(relation=TASK_RELATION_DESCENDANTS, limit=1)
+            page = await self._relatives.page(relation=TASK_RELATION_DESCENDANTS, limit=1)
         if page.HasField("incomplete"):
             raise NonRetryableError(f"wait_for_children: {page.incomplete}")
         tree = (page.index, children.children.total) if descendants else None
@@ -505,22 +484,18 @@ class PlainFamily(Family[SubmissionSite]):
         """Dead and cancelled children may have been retried since the checkpoint."""
         if stored.completed == stored.total:
             return stored
-        page = await self._list(relation=TASK_RELATION_CHILDREN)
+        page = await self._relatives.page(limit=1)
         if page.children.total == stored.total:
             return ChildCounts.of(page.children)
-        seen: Counter[str] = Counter()
-        while True:
-            seen.update(
-                status_of(one.status) for one in page.results[: stored.total - seen.total()]
-            )
-            if seen.total() == stored.total or not page.next_cursor:
-                break
-            page = await self._list(relation=TASK_RELATION_CHILDREN, cursor=page.next_cursor)
+        statuses = [status_of(one.status) async for one in self._relatives.all()]
+        seen = Counter[str](statuses[: stored.total])
         if seen["unspecified"]:
             return stored
         return ChildCounts(seen.total(), seen["completed"], seen["dead"], seen["cancelled"])
 
     async def _children_page(self, tree: tuple[int, int] | None, cursor: str) -> Page[TaskResult]:
         relation = TASK_RELATION_DESCENDANTS if tree else TASK_RELATION_CHILDREN
-        page = await self._list(relation=relation, cursor=cursor, max_index=tree and tree[0])
+        page = await self._relatives.page(
+            relation=relation, cursor=cursor, max_index=tree and tree[0]
+        )
         return map(self._result_of, page.results), page.next_cursor

@@ -10,7 +10,7 @@ from contextlib import nullcontext
 from functools import cached_property, partial
 from typing import Any
 
-from ...errors import NonRetryableError, warn_once
+from ...errors import NonRetryableError
 from ...gen.steps_pb2 import (
     STEP_KIND_EVENT,
     STEP_KIND_RUN,
@@ -60,8 +60,6 @@ class PlainSteps(Steps[Failure]):
     def __init__(self, run: Run, log: StepLog) -> None:
         self.failures = StepFailures(run, log)
         super().__init__(run, log, self.failures)
-        #: The type of the last child without a key that each branch has created.
-        self.new_children: dict[object, str] = {}
         #: The branch that has used each name.
         self._used: dict[tuple[int, str], object] = {}
         #: The stored steps whose children this run has taken over.
@@ -245,13 +243,6 @@ class PlainSteps(Steps[Failure]):
         if stored and stored.step.fence and kind != STEP_KIND_RUN:
             for branch in self._run.branches.current().lineage():
                 branch.last_wait = stored.position
-        child = self.new_children.pop(current_branch(), None)
-        # An event can be stored before any run has come this far.
-        if child and stored and stored.step.fence:
-            warn_once(
-                f"{self._run.assigned.type}: a replay created a child {child!r} that the earlier "
-                "run did not; compute its arguments in a step, or set the key option"
-            )
         return stored
 
     def _notify_received(self, outcome: Outcome, call: Call | None) -> Outcome:

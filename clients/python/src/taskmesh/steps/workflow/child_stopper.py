@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from typing import Any
 
 from ...errors import NonRetryableError, RefusedError
 from ...gen import task_pb2 as pb
 from ...gen.steps_pb2 import Suspension
 from ...gen.task_family_pb2 import TASK_RELATION_DESCENDANTS
 from ...gen.task_service_pb2 import CancelTaskRequest
+from ..relatives import Relatives
 from ..run import UNDOABLE_GRACE_SECONDS, Run
 from ..step_log import RESERVED_PREFIX
 from .child_waits import FAILED, FINISHED
@@ -27,13 +26,11 @@ POLL_MS = 1_000
 UNKNOWN_OUTCOMES = pb.ATTEMPT_OUTCOME_CANCELLED, pb.ATTEMPT_OUTCOME_LOST, pb.ATTEMPT_OUTCOME_LAPSED
 UNSTORED_ERRORS = "UnstorableResultError", "UnusableResult"
 
-Read = Callable[..., Awaitable[Any]]
-
 
 class ChildStopper:
-    def __init__(self, run: Run, steps: WorkflowSteps, get_task: Read, list_tasks: Read) -> None:
+    def __init__(self, run: Run, steps: WorkflowSteps, relatives: Relatives) -> None:
         self._run, self._steps, self._log, self._undos = run, steps, steps.log, steps.undo_record
-        self._get, self._list = get_task, list_tasks
+        self._relatives = relatives
         #: Unless it is empty, the rollback continues in another run.
         self.wait = Suspension()
 
@@ -49,7 +46,7 @@ class ChildStopper:
     async def _stop(self, id: str) -> list[str]:
         step = f"child:{id}"
         try:
-            child = await self._get(id)
+            child = await self._relatives.get(id)
             if not child.status:
                 self._steps.invokes.on_cancelled(id, self._run.assigned.fence)
                 return []
@@ -88,17 +85,17 @@ class ChildStopper:
 
     async def _stop_descendants(self, child: pb.Task) -> list[pb.Task]:
         """Returns the child and its failed descendants, or nothing while any is unfinished."""
-        tree, cursor = [child], None
-        is_cut_off = child.status == pb.TASK_STATUS_CANCELLED and not child.HasField("rollback")
-        while is_cut_off and child.children.total and cursor != "":
-            page = await self._list(child.id, relation=TASK_RELATION_DESCENDANTS, cursor=cursor)
-            if any(one.status not in FINISHED for one in page.results):
-                await self._cancel(child.id, descendants=True)
-                self.wait.MergeFrom(Suspension(children=True, descendants=True, snooze_ms=POLL_MS))
-                return []
-            tree += [await self._get(one.id) for one in page.results if one.status in FAILED]
-            cursor = page.next_cursor
-        return [one for one in tree if one.status]
+        tree = [child]
+        if _is_cut_off(child) and child.children.total:
+            async for one in self._relatives.all(id=child.id, relation=TASK_RELATION_DESCENDANTS):
+                if one.status not in FINISHED:
+                    await self._cancel(child.id, descendants=True)
+                    self.wait.MergeFrom(
+                        Suspension(children=True, descendants=True, snooze_ms=POLL_MS)
+                    )
+                    return []
+                tree += [await self._relatives.get(one.id)] if one.status in FAILED else []
+        return tree
 
     async def _settle(self, step: str, child: pb.Task, tree: list[pb.Task]) -> list[str]:
         log, tries, has_undo = self._log, self._steps.tries, self._undos.is_announced(step)
@@ -112,12 +109,13 @@ class ChildStopper:
         may_have_effect = isinstance(outcome, str) or any(map(_is_outcome_unknown, tree))
         if may_have_effect and has_undo:
             return self._undos.report_unknown(step, child.id, f"child {child.id} was interrupted")
-        is_cancelled = child.status == pb.TASK_STATUS_CANCELLED
-        if may_have_effect or (is_cancelled and child.history and not child.HasField("rollback")):
+        if may_have_effect or (_is_cut_off(child) and child.history):
             add_notice(log, "unstopped-child", child.type)
         if history.total or isinstance(outcome, str):
             return []
-        if not is_cancelled and (final := tries.add(step, outcome, is_final=True).final):
+        if child.status == pb.TASK_STATUS_DEAD and (
+            final := tries.add(step, outcome, is_final=True).final
+        ):
             log.mark(ENDED_PREFIX + final.id)
         else:
             self._steps.invokes.on_cancelled(child.id, self._run.assigned.fence)
@@ -127,3 +125,7 @@ class ChildStopper:
 def _is_outcome_unknown(task: pb.Task) -> bool:
     was_running = any(one.outcome in UNKNOWN_OUTCOMES for one in task.history[-1:])
     return (was_running or task.error.name in UNSTORED_ERRORS) and not task.HasField("rollback")
+
+
+def _is_cut_off(task: pb.Task) -> bool:
+    return task.status == pb.TASK_STATUS_CANCELLED and not task.HasField("rollback")

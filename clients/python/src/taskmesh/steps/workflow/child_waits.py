@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import math
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import asdict, dataclass, field
 from functools import cached_property
 from typing import Any
@@ -16,6 +15,7 @@ from ...gen.steps_pb2 import Suspension
 from ...gen.task_family_pb2 import TASK_RELATION_CHILDREN, TASK_RELATION_DESCENDANTS, RelatedResult
 from ...task_info import ChildCounts, status_of
 from ...values import json_of
+from ..relatives import Relatives
 from ..run import Run
 from ..step_log import RESERVED_PREFIX, StepLog, Stored
 from .child_record import ChildRecord
@@ -46,18 +46,18 @@ class Tally:
 
 
 class ChildWait:
-    """One wait. `list_tasks` reads a page of the task's relatives."""
+    """One wait."""
 
     def __init__(
         self,
         run: Run,
         log: StepLog,
         record: ChildRecord,
-        list_tasks: Callable[..., Awaitable[Any]],
+        relatives: Relatives,
         number: int,
         descendants: bool,
     ) -> None:
-        self._run, self._log, self._record, self._list = run, log, record, list_tasks
+        self._run, self._log, self._record, self._relatives = run, log, record, relatives
         self._number, self._descendants = number, descendants
         self.label = child_wait_label(number)
         self.suspension = Suspension(children=True, descendants=descendants)
@@ -97,7 +97,7 @@ class ChildWait:
 
     async def check(self) -> Tally | None:
         """Stores and returns the outcome if all children have finished."""
-        page = await self._list(relation=_relation(self._descendants), limit=1)
+        page = await self._relatives.page(relation=_relation(self._descendants), limit=1)
         if page.HasField("incomplete"):
             raise NonRetryableError(f"wait_for_children: {page.incomplete}")
         index = page.index if self._descendants else None
@@ -132,9 +132,12 @@ class ChildWait:
     async def page(self, tally: Tally, cursor: str) -> tuple[list[RelatedResult], str]:
         """Descendants are listed depth first, so a cursor starts with "-" in a detached branch."""
         if tally.omits_detached and self._is_attached is None:
-            self._is_attached = {id: id in self._attached async for id in self._child_ids()}
+            children = self._relatives.all()
+            self._is_attached = {one.id: one.id in self._attached async for one in children}
         relation = _relation(tally.index is not None)
-        page = await self._list(relation=relation, cursor=cursor[1:], max_index=tally.index)
+        page = await self._relatives.page(
+            relation=relation, cursor=cursor[1:], max_index=tally.index
+        )
         found, is_attached = [], not cursor.startswith("-")
         for task in page.results:
             if is_attached := (self._is_attached or {}).get(task.id, is_attached):
@@ -171,15 +174,6 @@ class ChildWait:
         if tally.omits_detached or not seen["unspecified"]:
             completed = seen["completed"] + seen["unspecified"]
             tally.counts = ChildCounts(seen.total(), completed, seen["dead"], seen["cancelled"])
-
-    async def _child_ids(self) -> AsyncIterator[str]:
-        cursor = ""
-        while True:
-            page = await self._list(relation=TASK_RELATION_CHILDREN, cursor=cursor)
-            for child in page.results:
-                yield child.id
-            if not (cursor := page.next_cursor):
-                return
 
 
 def first_marker_of(label: str) -> str | None:

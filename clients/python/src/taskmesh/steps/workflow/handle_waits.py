@@ -12,15 +12,16 @@ import itertools
 import logging
 import math
 import time
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from ...errors import TimedOutError
 from ...gen.steps_pb2 import STEP_KIND_SLEEP, STEP_STATUS_WAITING
 from ...gen.task_pb2 import Task
 from ..mode import Mode
+from ..relatives import Relatives
 from ..run import Run, Scope, step_scope
 from ..step_log import RESERVED_PREFIX
 from ..step_options import MAX_WAIT_MS
@@ -28,8 +29,6 @@ from ..suspender import OpenWait, ReadSteps
 from .child_waits import FINISHED
 from .invocations import child_suspension
 from .workflow_steps import LIMIT_PREFIX, WorkflowSteps
-
-T = TypeVar("T")
 
 logger = logging.getLogger("taskmesh")
 
@@ -42,15 +41,10 @@ Poll = Callable[[float | None], Coroutine[Any, Any, Task]]
 
 class HandleWait:
     def __init__(
-        self,
-        run: Run,
-        steps: WorkflowSteps,
-        get_task: Callable[..., Awaitable[Any]],
-        id: str,
-        seconds: float | None,
+        self, run: Run, steps: WorkflowSteps, relatives: Relatives, id: str, seconds: float | None
     ) -> None:
         self._run, self._steps, self._log = run, steps, steps.log
-        self._get, self._id, self._seconds = get_task, id, seconds
+        self._relatives, self._id, self._seconds = relatives, id, seconds
         self._started_at = time.monotonic()
         keys = (f"{id}:{seconds}:{number}" for number in itertools.count())
         self._key = next(key for key in keys if not self._log.has_marker(TIMED_OUT_PREFIX + key))
@@ -58,20 +52,16 @@ class HandleWait:
 
     async def run(self, poll: Poll, mode: Mode) -> Task:
         steps, background = self._steps, self._run.connection.background
-
-        async def in_background(work: Coroutine[Any, Any, T]) -> T:
-            return background.run(work) if mode is Mode.BLOCKING else await background.arun(work)
-
         if scope := step_scope.get():
-            return await in_background(self._wait_in_step(poll, scope))
-        if child := await in_background(self._wait_in_slot(poll)):
+            return await mode.call(background, self._wait_in_step(poll, scope))
+        if child := await mode.call(background, self._wait_in_slot(poll)):
             return child
         await steps.load(mode)
         if not self._is_overdue():
             if steps.rollback:
                 await steps.rollback.hold(mode)
             await steps.suspender.park(self._open(), mode)
-        return await in_background(self._outcome(poll))
+        return await mode.call(background, self._outcome(poll))
 
     def _is_overdue(self) -> bool:
         if rollback := self._steps.rollback:
@@ -102,7 +92,7 @@ class HandleWait:
             # The end of a shared child would not wake this task.
             if (
                 await self._is_deadlocked(polling)
-                and (await self._get(self._id)).parent == task_id
+                and (await self._relatives.get(self._id)).parent == task_id
                 and not polling.done()
             ):
                 logger.warning(
@@ -145,7 +135,7 @@ class HandleWait:
             self._run.handle_waits.pop(deadlock, None)
 
     async def _has_finished(self) -> bool:
-        return (await self._get(self._id, linearizable=True)).status in FINISHED
+        return (await self._relatives.get(self._id, linearizable=True)).status in FINISHED
 
     async def _outcome(self, poll: Poll) -> Task:
         if self._seconds is None or await self._has_finished():

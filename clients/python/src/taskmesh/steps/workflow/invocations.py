@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Awaitable, Callable
 from typing import Any
 
 from ...errors import ChildFailedError, require_readable
 from ...gen import task_pb2
 from ...gen.steps_pb2 import Suspension
-from ...gen.task_family_pb2 import TASK_RELATION_CHILDREN
 from ...task_info import status_of
+from ..relatives import Relatives
 from ..step_log import RESERVED_PREFIX
 from ..suspender import OpenWait
 from .child_waits import FINISHED
@@ -27,10 +26,8 @@ MAX_ERROR_LENGTH = 1_000
 
 
 class Invocations:
-    def __init__(
-        self, get_task: Callable[[str], Awaitable[Any]], list_tasks: Callable[..., Awaitable[Any]]
-    ) -> None:
-        self._get, self._list = get_task, list_tasks
+    def __init__(self, relatives: Relatives) -> None:
+        self._relatives = relatives
         self._open: set[str] = set()
         #: The latest listing. It keeps only the status of a child without an open call.
         self._statuses: dict[str, int] = {}
@@ -53,21 +50,17 @@ class Invocations:
                     await self._list_all()
             if id in self._statuses and id not in self._finished:
                 return None
-        child = self._finished.pop(id, None) or await self._get(id)
+        child = self._finished.pop(id, None) or await self._relatives.get(id)
         if child.status not in FINISHED:
             return None
         self._open.discard(id)
         return child
 
     async def _list_all(self) -> None:
-        cursor = None
-        while cursor != "":
-            page = await self._list(relation=TASK_RELATION_CHILDREN, cursor=cursor)
-            for child in page.results:
-                self._statuses[child.id] = child.status
-                if child.status in FINISHED and child.id in self._open:
-                    self._finished[child.id] = child
-            cursor = page.next_cursor
+        async for child in self._relatives.all():
+            self._statuses[child.id] = child.status
+            if child.status in FINISHED and child.id in self._open:
+                self._finished[child.id] = child
         self._listed_at = time.monotonic()
 
 

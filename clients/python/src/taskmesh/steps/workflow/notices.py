@@ -14,16 +14,13 @@ MESSAGES = {
     "another one; if it uses that result, give it an undo",
     "undone-result": "step {!r} has returned the result that was undone; "
     "pass current_task().idempotency_key to the service",
+    "unconfirmed-step": "a rollback prevented the next try of step {!r}; check its effects",
     "unstopped-child": "an invoked child {!r} may have taken effect despite the rollback; "
     "check it, and give the invoke an undo",
 }
 
 
-def add_notice(log: StepLog, kind: str, subject: str) -> bool:
-    """Returns whether the notice is new."""
-    is_new = not log.has_marker(
-        marker := f"{NOTICE_PREFIX}{kind}:{subject[:MAX_PLAIN_NAME_LENGTH]}"
-    )
-    if is_new and next(log.notice_numbers) < MAX_NOTICES_PER_RUN:
+def add_notice(log: StepLog, kind: str, subject: str) -> None:
+    marker = f"{NOTICE_PREFIX}{kind}:{subject[:MAX_PLAIN_NAME_LENGTH]}"
+    if not log.has_marker(marker) and next(log.notice_numbers) < MAX_NOTICES_PER_RUN:
         log.mark(marker)
-    return is_new

@@ -42,8 +42,6 @@ class Detour(NamedTuple):
     missed: str | None
     #: Whether that run was sequential, and then failed outside its steps.
     is_certain: bool = False
-    #: Whether it was handling an error that is not a step's.
-    is_reaction: bool = False
 
 
 class RecordedPath:
@@ -58,11 +56,7 @@ class RecordedPath:
         self.calls = dict(sorted(calls.items(), key=lambda one: one[1].position))
         markers = log.with_prefix(UNUSED_PREFIX)
         unused = set(json.loads(markers[-1][1].step.value) if markers else ())
-        unused |= (reactions := reactions_to_rerun_errors(log))
-        #: These may loop over the items that had succeeded, to which the retry has added some.
-        self._loops = {
-            label[:-1]: one.name for label, one in calls.items() if one.position in reactions
-        }
+        unused |= reactions_to_rerun_errors(log)
         #: The calls that this run is expected to make, and has not made yet.
         self.ahead = {label: one for label, one in self.calls.items() if one.position not in unused}
         waits = [label for label, one in self.ahead.items() if one.is_wait]
@@ -71,17 +65,17 @@ class RecordedPath:
         #: The positions at which a run has left recorded calls unreached.
         self._departures: list[int] = []
         for _, marker in log.with_prefix(DETOUR_PREFIX):
-            detour = Detour(*json.loads(marker.step.value))
+            detour = Detour(*json.loads(marker.step.value)[: len(Detour._fields)])
             self._departures += [marker.position] if detour.missed else []
             made = [label for label in detour.made if label in self.calls]
             if made and (detour.is_certain or marker.position > log.last_rerun):
                 self._detours.append(detour._replace(made=made))
-            for label in made if detour.is_certain or detour.is_reaction else ():
+            for label in made if detour.is_certain else ():
                 self.ahead.pop(label, None)
         self._cursor: float = -1
         self._made: list[str] = []
         self._is_sequential = True
-        self._marked: set[bool] = set()
+        self._has_departed = False
 
     def reach(self, label: str) -> Recorded | None:
         self.ahead.pop(label, None)
@@ -103,19 +97,15 @@ class RecordedPath:
         last = next(reversed(self.ahead), None)
         return last if last and self.ahead[last].position > position else None
 
-    def before_effect(self, label: str, is_alone: bool, is_reaction: bool) -> None:
+    def before_effect(self, label: str, is_alone: bool) -> None:
         self._require_no_return()
         if label in self.calls:
             return
-        if is_alone and (name := self._loops.get(label.rpartition("#")[0])):
-            add_notice(self._log, "shared-name", name)
         self._made.append(label)
         self._is_sequential &= is_alone
-        missed = self.last_after(self._cursor)
-        if (missed or is_reaction) and is_reaction not in self._marked:
-            self._marked.add(is_reaction)
-            detour = Detour([label], missed, is_reaction=is_reaction)
-            self._log.append_json(DETOUR_PREFIX, detour, is_required=False)
+        if not self._has_departed and (missed := self.last_after(self._cursor)):
+            self._has_departed = True
+            self._log.append_json(DETOUR_PREFIX, Detour([label], missed), is_required=False)
 
     def on_error(self) -> None:
         """The handler has raised an error that is not a step's."""
@@ -127,11 +117,8 @@ class RecordedPath:
 
     def on_return(self) -> None:
         self._require_no_return()
-        self._report()
-
-    def on_suspension(self) -> None:
-        if self._is_sequential and self._made and self._last_wait not in self.ahead:
-            self._report()
+        for detour in self._skipped():
+            add_notice(self._log, "path-changed", self.calls[detour.made[0]].name or detour.made[0])
 
     def has_only_uncompensated_errors(self, kind_of: Callable[[str], str]) -> bool:
         """Whether calls have followed the fatal errors, and none can be a compensation.
@@ -171,12 +158,8 @@ class RecordedPath:
             ):
                 yield detour
 
-    def _report(self) -> None:
-        for detour in self._skipped():
-            add_notice(self._log, "path-changed", self.calls[detour.made[0]].name or detour.made[0])
-
     def _require_no_return(self) -> None:
-        for made, missed, is_certain, _ in self._skipped():
+        for made, missed, is_certain in self._skipped():
             if is_certain:
                 self._run.diverge(
                     f"an earlier run called {made[0]} instead of reaching {missed}, and then failed "

@@ -12,7 +12,7 @@ import threading
 import time
 import traceback
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from contextvars import Context, copy_context
 from itertools import takewhile
 from types import FrameType
@@ -70,29 +70,21 @@ class Rollback:
 
     def run(self, handler: Callable[[], Any]) -> NoReturn:
         self._context = copy_context()
-        self.undos.wait_for_late_outcomes()
-        self._limit.on_replay()
         try:
-            try:
+            with self._replaying():
                 if self.undos.missing:
                     handler()
-            except (Exception, asyncio.CancelledError) as error:
-                self._on_error(error)
             self._context.copy().run(self._undo_blocking)
             raise Interrupted(REASON)
         finally:
             self._limit.cancel()
 
     async def arun(self, handler: Callable[[], Awaitable[Any]]) -> NoReturn:
-        self.undos.wait_for_late_outcomes()
-        self._limit.on_replay()
         try:
-            try:
+            with self._replaying():
                 if self.undos.missing:
                     self._is_in_handler = True
                     await handler()
-            except (Exception, asyncio.CancelledError) as error:
-                self._on_error(error)
             self._is_in_handler = False
             self._require_running()
             await self._supervise()
@@ -148,9 +140,16 @@ class Rollback:
         if earlier and earlier == len(self.undos.missing) and not self._replay.is_alone:
             await self.hold(Mode.ASYNC)
 
-    def _on_error(self, error: BaseException) -> None:
-        if isinstance(error, Exception) and not self._is_released and self._is_retryable(error):
-            self._error = error
+    @contextmanager
+    def _replaying(self) -> Iterator[None]:
+        self.undos.wait_for_late_outcomes()
+        self._limit.on_replay()
+        try:
+            with suppress(asyncio.CancelledError):
+                yield
+        except Exception as error:
+            if not self._is_released and self._is_retryable(error):
+                self._error = error
 
     def _require_running(self) -> None:
         self._run.check()

@@ -13,7 +13,6 @@ from ..replay.branches import spawn_scope
 from ..run import Run, Scope, current_branch, step_scope
 from ..step_function import awaited
 from .names import Names
-from .rejections import require_read
 
 
 class Scopes:
@@ -76,4 +75,3 @@ class Scopes:
                 yield
         finally:
             is_open = False
-        require_read(step_scope.get() or run.scope)

@@ -11,13 +11,11 @@ from ...errors import message_of, sources_of
 from ..inference.interface import FailedItems
 from ..replay.branches import Call
 from ..run import Run, Scope, step_scope
-from ..step_log import FAILED_PREFIX, RERUN_PREFIX, RESERVED_PREFIX, StepLog, try_id
+from ..step_log import FAILED_PREFIX, FINAL_PREFIX, RERUN_PREFIX, RESERVED_PREFIX, StepLog, try_id
 from ..step_values import error_json, is_distinguishable_copy, stored_error
 from .callers import Caller
 from .error_reach import ErrorReach
 
-#: The try was the step's last, whatever the policy is now.
-FINAL_PREFIX = f"{RESERVED_PREFIX}final:"
 #: The handler has made a call after it received the error, so the error must stay.
 #: It names that call if the call was made in an `except` or `finally` block for the error.
 HANDLED_PREFIX = f"{RESERVED_PREFIX}handled:"

@@ -9,13 +9,13 @@ from functools import cached_property
 from itertools import count
 
 from ...gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_UNDOABLE, STEP_STATUS_COMPLETED
-from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, RETRIED_PREFIX, StepLog, try_id
+from ..step_log import FAILED_PREFIX, FINAL_PREFIX, RESERVED_PREFIX, RETRIED_PREFIX, StepLog, try_id
 from .names import shortened
 
 #: Precedes each try. The rest of the name, `<fence>:<try>`, is the ID of that announcement.
 UNDOABLE_PREFIX = f"{RESERVED_PREFIX}undoable:"
 UNDONE_PREFIX = f"{RESERVED_PREFIX}undone:"
-#: The event with the outcome of a try that could not commit: {"result": JSON text}, or {}.
+#: The event with the outcome of a try that could not commit: "result" (JSON text), "error", or {}.
 LATE_PREFIX = f"{RESERVED_PREFIX}late:"
 #: A run has found this unknown outcome. An operator confirms its reversal by retrying the task.
 REPORTED_PREFIX = f"{RESERVED_PREFIX}reported:"
@@ -144,6 +144,17 @@ class UndoRecord:
                 and not self._log.has(FAILED_PREFIX + id.partition(":")[2])
             )
         }
+
+    def unconfirmed(self) -> Iterator[str]:
+        """The steps that were due another try, which might have shown that they took effect."""
+        for step, ids in self._announced.items():
+            tries = [id.partition(":")[2] for id in ids]
+            has_failed = any("error" in (self._late_outcome(id) or ()) for id in ids)
+            has_failed |= any(self._log.has(FAILED_PREFIX + one) for one in tries)
+            is_known = self._log.has(step) or self.late_result(step) or self.is_undone(step)
+            is_known = is_known or step in self.unstored
+            if has_failed and not (is_known or self._log.has(FINAL_PREFIX + tries[-1])):
+                yield step
 
     def _late_outcome(self, id: str) -> dict[str, str] | None:
         # An event that follows the timeout of its wait goes to the next slot.

@@ -19,6 +19,7 @@ from ..run import UNDOABLE_GRACE_SECONDS, Run
 from ..step_function import awaited
 from ..step_log import StepLog
 from ..step_options import Step
+from .notices import add_notice
 from .undo_record import LATE_PREFIX, UndoRecord, undo_name
 
 MAX_LISTED_PROBLEMS = 10
@@ -145,6 +146,8 @@ class Undos:
             cause = self._record.unstored.get(name)
             what = f"has run without a stored result ({cause})" if cause else "was interrupted"
             problems += self._record.report_unknown(name, id, f"step {name!r} {what}")
+        for name in self._record.unconfirmed():
+            add_notice(self._log, "unconfirmed-step", name)
         await mode.call(run, self._log.require_markers())
         if not problems:
             self._steps.on_rolled_back()

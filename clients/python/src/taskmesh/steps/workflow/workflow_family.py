@@ -68,7 +68,7 @@ class WorkflowFamily(Family[Site]):
         self._inference = steps.inference
         self._waits = self._identified = 0
         self._rolled_back_at = self._log.last_position(ROLLED_BACK_PREFIX)
-        self._invocations = Invocations(self._get, self._list)
+        self._invocations = Invocations(self._relatives)
         #: By scope and type: the recorded children without a key that it has yet to submit.
         self._unclaimed: dict[tuple[Scope, str], set[str]] = {}
         #: A first child commits the task to its rules, or to the outcome of the preceding wait.
@@ -188,7 +188,7 @@ class WorkflowFamily(Family[Site]):
     def recorded(self, site: Site) -> SubmitTaskResponse | None:
         if site.confirmed is None:
             return None
-        return SubmitTaskResponse(task={"id": site.confirmed.id}, index=self._index)
+        return SubmitTaskResponse(task={"id": site.confirmed.id}, index=self._relatives.index)
 
     async def admit(self, sites: Sequence[Site]) -> None:
         if (call := sites[0].call) and _rank_of(sites) is None:
@@ -243,7 +243,7 @@ class WorkflowFamily(Family[Site]):
 
     async def stop_invoked(self, mode: Mode) -> list[str]:
         """Suspends a rollback until its children have stopped, and then returns the problems."""
-        stopper = ChildStopper(self._run, self._steps, self._get, self._list)
+        stopper = ChildStopper(self._run, self._steps, self._relatives)
         problems = await mode.call(self._run, stopper.stop_all())
         if stopper.wait.ListFields():
             self._run.suspend(stopper.wait)
@@ -253,7 +253,7 @@ class WorkflowFamily(Family[Site]):
         """None unless the task is a child of this run."""
         if id not in self._record.ids or self._run.ended.is_set():
             return None
-        return HandleWait(self._run, self._steps, self._get, id, seconds)
+        return HandleWait(self._run, self._steps, self._relatives, id, seconds)
 
     def _restored(self, type: str, id: str, text: str) -> Any:
         return stored_value(f"the result of task {id}", text, self._result_types(type))
@@ -264,7 +264,7 @@ class WorkflowFamily(Family[Site]):
         with self._run.lock:
             self._waits += 1
             wait = ChildWait(
-                self._run, self._log, self._record, self._list, self._waits, descendants
+                self._run, self._log, self._record, self._relatives, self._waits, descendants
             )
             self._identify(wait.label)
             self._inference.items.on_child_wait(wait.label)
@@ -343,7 +343,7 @@ class WorkflowFamily(Family[Site]):
         return final
 
     async def _replace_if_changed(self, task: SubmitTaskRequest, key: str) -> None:
-        earlier = await self._run.connection.background.arun(self._get(task.id))
+        earlier = await self._run.connection.background.arun(self._relatives.get(task.id))
         if earlier.status and _data_digest(earlier.data) != (content := _data_digest(task.data)):
             self._make_child(task, f"changed {content} {key}")
             while self._is_undone(task.type, task.id):

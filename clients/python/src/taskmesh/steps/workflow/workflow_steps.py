@@ -6,8 +6,7 @@ import asyncio
 import logging
 import math
 import shlex
-import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, NoReturn, cast
@@ -102,23 +101,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         self._blamed: list[FinalError] | None = None
         log.before_append = self._store_pending
 
-    def run_handler(self, handler: Callable[[], Any]) -> Any:
-        if self.rollback:
-            return self.scopes.call(partial(self.rollback.run, handler))
-        self._require_stored()
-        return self._on_return(self.scopes.call(handler))
-
-    async def arun_handler(self, handler: Callable[[], Awaitable[Any]]) -> Any:
-        if self.rollback:
-            return await self.scopes.acall(partial(self.rollback.arun, handler))
-        self._require_stored()
-        return self._on_return(await self.scopes.acall(handler))
-
-    def _require_stored(self) -> None:
-        for cause in self.undo_record.unstored.values():
-            self._stop_unstored(cause)
-
-    def _stop_unstored(self, cause: str) -> NoReturn:
+    def stop_unstored(self, cause: str) -> NoReturn:
         command = f"taskmesh retry {self._run.assigned.task_id} --failed"
         message = f"{cause}. The step has taken effect. To run it again, run `{command}`"
         self._run.abort(UnstorableResultError(message))
@@ -140,7 +123,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         with self._run.lock:
             outermost.is_unstored = outermost.is_aborted = True
             self.tries.add(step, UnstorableResultError(cause), is_final=False, unstored=step)
-            self._stop_unstored(cause)
+            self.stop_unstored(cause)
 
     def patched(self, name: str) -> bool:
         self._validate(STEP_KIND_RUN, name)
@@ -156,9 +139,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
     def before_effect(self, call: Call) -> None:
         with self._run.lock:
             self.progress.has_caught_up = True
-            error = sys.exception()
-            is_reaction = isinstance(error, Exception) and not self.tries.raised_as(error)
-            self._path.before_effect(call.label, self.scopes.top.callers.is_alone, is_reaction)
+            self._path.before_effect(call.label, self.scopes.top.callers.is_alone)
             if call.key in self.replay.record.ranks:
                 # It runs again after a retry, so its outcome gets a new place in the order.
                 self.replay.record.void([call.key])
@@ -294,13 +275,12 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 if outcome.delay_ms and not outcome.sleep:
                     with branch_scope(None):
                         await mode.sleep(outcome.delay_ms / 1000)
-                if not step.undo:
-                    outcome = await execute(function)
-                elif mode is Mode.BLOCKING:
-                    outcome = await self._undoable_try(step, function, call).run_blocking(execute)
+                if step.undo:
+                    self._run.check()
+                    self._stop_if_draining(call)
+                    outcome = await self._undoable_try(step, function).run(execute, mode)
                 else:
-                    undoable = self._undoable_try(step, function, call)
-                    outcome = await undoable.arun(execute, lambda: self.replay.follows_error)
+                    outcome = await execute(function)
         return outcome
 
     def _stop_if_draining(self, call: Call | None) -> None:
@@ -308,14 +288,9 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             self.rollback.before_try()
         super()._stop_if_draining(call)
 
-    def _undoable_try(
-        self, step: Step, function: Callable[[], Any], call: Call | None
-    ) -> UndoableTry:
-        self._run.check()
-        self._stop_if_draining(call)
-        annotation = annotation_of(function, "return")
+    def _undoable_try(self, step: Step, function: Callable[[], Any]) -> UndoableTry:
         announce = partial(self.announce, step.name, self.tries.history(step.name).total + 1)
-        return UndoableTry(self._run, function, annotation, announce)
+        return UndoableTry(self._run, self.replay, function, announce)
 
     def announce(self, name: str, try_number: int) -> str:
         with self._run.lock:
@@ -420,7 +395,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         self._patches.store()
         self.children.store()
 
-    def _on_return(self, result: Any) -> Any:
+    def on_return(self, result: Any) -> Any:
         with self._run.lock:
             self.progress.has_caught_up = True
             if not self._run.ended.is_set():
@@ -504,7 +479,6 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 self._store_unused(has_returned=error is None)
             if run.suspension is not None:
                 limit_child_events(run.suspension)
-                self._path.on_suspension()
                 self.replay.record.store()
             elif isinstance(error, Exception):
                 self._fail(error, will_retry)
