@@ -13,7 +13,8 @@ from typing import Any
 import pytest
 from google.protobuf.json_format import MessageToDict, ParseDict
 
-from taskmesh import App, current_task
+import taskmesh
+from taskmesh import App, NonRetryableError, current_task
 from taskmesh.gen.steps_pb2 import STEP_KIND_EVENT, STEP_STATUS_COMPLETED, Step
 from taskmesh.testing import FakeContext
 
@@ -66,8 +67,27 @@ async def shared_names() -> list[str]:
     return await asyncio.gather(branch("a", 0.2), branch("b", 0), branch("c", 0.1))
 
 
+async def retried_item() -> list[str]:
+    """It is rolled back and retried with `--failed` before it is suspended."""
+    ctx, sent = current_task(), []
+
+    def load(item: str) -> str:
+        assert ctx.fence < 100 and (item != "b" or ctx.fence > 1)
+        return item
+
+    await ctx.astep(taskmesh.Step("charge", undo=print), bool)
+    for item in "abc":
+        with suppress(AssertionError):
+            await ctx.astep("load", load, item)
+            sent.append(await ctx.astep("send", load, item))
+    if len(sent) < 3:
+        raise NonRetryableError("some have failed")
+    return sent
+
+
 HANDLERS = {
-    one.__name__: one for one in (caught, parallel, timeout_won, timeout_lost, shared_names)
+    one.__name__: one
+    for one in (caught, parallel, timeout_won, timeout_lost, shared_names, retried_item)
 }
 HANDLERS |= {"sleep_won": lambda: race(0.5, 0.05), "sleep_lost": lambda: race(0, 100)}
 
@@ -108,7 +128,10 @@ def test_a_suspended_task_keeps_its_path(task: Any) -> None:
 if __name__ == "__main__":
     for name in sys.argv[2:] or HANDLERS:
         with pytest.raises(AssertionError, match="upgrade"):
-            (context := FakeContext()).run(declared, name)
+            with suppress(NonRetryableError):
+                (context := FakeContext()).run(declared, name)
+            context._mesh.mark("taskmesh:rerun:", 1)
+            context.run(declared, name)
         steps = list(map(MessageToDict, context._mesh.steps.values()))
         with FILE.open("a") as file:
             print(

@@ -27,6 +27,8 @@ from taskmesh import (
 )
 from taskmesh.testing import FakeContext, TemporaryMesh, eager
 
+pytestmark = pytest.mark.filterwarnings("ignore:unsafe-replay.*result that was undone")
+
 
 def test_a_retry_continues_the_rollback_and_then_runs_the_undone_steps() -> None:
     calls, context = Mock(), FakeContext()

@@ -29,6 +29,8 @@ from taskmesh import (
 from taskmesh.testing import FakeContext, TemporaryMesh
 from taskmesh.worker.attempt import failure
 
+pytestmark = pytest.mark.filterwarnings("ignore:unsafe-replay.*result that was undone")
+
 
 def roll_back(task: Any) -> FakeContext:
     with pytest.raises(NonRetryableError, match=r"^lost$"):
@@ -219,7 +221,9 @@ def test_only_a_withdrawn_value_is_stale(old: Any, new: Any, kept: Any, outcome:
         with pytest.raises(NonRetryableError, match='holds a value of step "reserve"'):
             context.run(order)
     context.run(order)
-    assert context.notices[:1] == [("kept-result", "label")] * bool(outcome)
+    assert context.notices[-1] == (
+        ("kept-result", "label") if outcome else ("undone-result", "reserve")
+    )
 
 
 @pytest.mark.parametrize("has_ids", [False, True])

@@ -373,3 +373,13 @@ def test_a_replay_does_not_take_another_branch_for_an_inexact_error() -> None:
     with pytest.raises(ReplayDivergedError, match="module level"):
         context.run(App().workflow(pay))
     assert list(context.steps) == ["invoice"]
+
+
+def test_a_blocking_step_can_raise_stop_iteration() -> None:
+    def drain() -> None:
+        with pytest.raises(StopIteration):
+            current_task().step("next", next, iter(()))
+        current_task().sleep("replay", 60)
+
+    drain()
+    FakeContext().run(App().workflow(drain))

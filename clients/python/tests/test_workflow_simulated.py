@@ -11,10 +11,13 @@ from simulation import Retry, Simulation, io
 
 from taskmesh import Backoff, Step, current_task
 from taskmesh.gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_RUN
+from taskmesh.steps.inference.interface import Inference
 
 
 @pytest.fixture(params=range(5))
-def simulation(request: pytest.FixtureRequest) -> Simulation:
+def simulation(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Simulation:
+    if request.param == 4:
+        monkeypatch.setattr("taskmesh.steps.link.Heuristics", Inference)
     simulation = Simulation(request.param)
     simulation.has_busy_workers = True
     return simulation
