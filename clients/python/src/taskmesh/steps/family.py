@@ -111,7 +111,7 @@ class Family(ABC, Generic[S]):
         try:
             response = await connection.submit(task)
         except RefusedError as error:
-            if error.code == "already_ended":
+            if error.code == "already_ended" and task.requires_parent_attempt:
                 self._run.is_superseded = True
                 self._run.abort(Interrupted("the attempt has ended"))
             if error.code != "gone":

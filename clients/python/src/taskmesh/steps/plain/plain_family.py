@@ -487,8 +487,11 @@ class PlainFamily(Family[SubmissionSite]):
         page = await self._relatives.page(limit=1)
         if page.children.total == stored.total:
             return ChildCounts.of(page.children)
-        statuses = [status_of(one.status) async for one in self._relatives.all()]
-        seen = Counter[str](statuses[: stored.total])
+        seen: Counter[str] = Counter()
+        async for child in self._relatives.all():
+            seen[status_of(child.status)] += 1
+            if seen.total() == stored.total:
+                break
         if seen["unspecified"]:
             return stored
         return ChildCounts(seen.total(), seen["completed"], seen["dead"], seen["cancelled"])

@@ -82,9 +82,9 @@ class ChildRecord:
         return any(waits < wait and at > since for waits, at in self._latest.items())
 
     def _index(self, identity: str, child: Child) -> Child:
-        if (earlier := self.children.get(identity)) and (
-            earlier.id == child.id or child.is_confirmed
-        ):
+        earlier = self.children.get(identity)
+        # An unconfirmed child with another ID replaces one that a rollback has cancelled.
+        if earlier and (earlier.id == child.id or child.is_confirmed):
             child = earlier._replace(id=child.id, is_confirmed=child.is_confirmed)
         else:
             self._latest[child.origin.waits] = child.position

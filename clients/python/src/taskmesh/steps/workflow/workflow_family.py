@@ -98,18 +98,12 @@ class WorkflowFamily(Family[Site]):
             if key is None:
                 if (group := (scope, task.type)) not in self._unclaimed:
                     recorded = self._record.keyless[task.type, scope.step]
-                    self._unclaimed[group] = {
-                        one
-                        for one in recorded
-                        if not (
-                            self._is_replaced(task.type, one)
-                            or self._steps.invokes.revival_marker(one)
-                        )
-                    }
+                    kept = (one for one in recorded if not self._is_replaced(task.type, one))
+                    self._unclaimed[group] = {one for one in kept if not self._was_cancelled(one)}
                 self._unclaimed[group].discard(task.id)
             child = self._record.children.get(task.id)
             confirmed = child if child and self._is_submitted(child) else None
-            if child and self._steps.undo_record.undone_at(f"cancelled:{child.id}") < 0:
+            if child and not self._was_cancelled(child.id):
                 step = child_step(task.type, child.id) if invoke else None
                 data = None if key is None else task.data
                 self._inference.kept.on_child(task.type, data, child.position, step)
@@ -122,6 +116,9 @@ class WorkflowFamily(Family[Site]):
             elif not asyncio._get_running_loop():
                 self._steps.rollback.hold_blocking()
         return Site(task.id, key, scope, call, confirmed, caller, placeholder, invoke)
+
+    def _was_cancelled(self, id: str) -> bool:
+        return self._steps.undo_record.undone_at(f"cancelled:{id}") >= 0
 
     def _is_submitted(self, child: Child) -> bool:
         if self._log.has(child_step(child.origin.type, child.id)):
@@ -165,10 +162,8 @@ class WorkflowFamily(Family[Site]):
 
     def _is_discarded(self, child: Child) -> bool:
         """Whether `--from-step` has removed the outcome of a child that followed an undone step."""
-        name, retry = (
-            child_step(child.origin.type, child.id),
-            self._log.last_position(RETRIED_PREFIX),
-        )
+        name = child_step(child.origin.type, child.id)
+        retry = self._log.last_position(RETRIED_PREFIX)
         if retry < 0 or self._log.has(name) or self._log.has(FAILED_PREFIX + try_id(name, 1)):
             return False
         spans = self._steps.undo_record.undone_spans
@@ -212,7 +207,8 @@ class WorkflowFamily(Family[Site]):
                 wait.mark_start()
                 await steps.prepare(mode)
                 tally = await mode.call(self._run, wait.check())
-                tally = tally or await steps.suspender.park(_open(wait), mode)
+                open_wait = OpenWait(wait.suspension, lambda *_: wait.check())
+                tally = tally or await steps.suspender.park(open_wait, mode)
             await steps.replay.deliver(call, rank, mode)
             return self._children_of(wait, tally)
 
@@ -310,10 +306,9 @@ class WorkflowFamily(Family[Site]):
             task.requires_parent_attempt = True
             with run.lock:
                 self._open_invoke(site.invoke, task.id)
-        must_record = (
-            not site.key or self._must_commit or may_exist or (site.invoke and site.invoke.undo)
-        )
-        if task.id != child.id if child else must_record:
+        has_undo = site.invoke is not None and site.invoke.undo is not None
+        must_record = not site.key or self._must_commit or may_exist or has_undo
+        if (child and child.id != task.id) or (not child and must_record):
             await self._record_first(task, site, origin)
         if self._log.needs_flush:
             await run.connection.background.arun(self._log.require_markers())
@@ -409,7 +404,3 @@ def _is_commit(name: str) -> bool:
     return name.startswith((FAILED_PREFIX, CHILD_PREFIX, UNDOABLE_PREFIX)) or not name.startswith(
         RESERVED_PREFIX
     )
-
-
-def _open(wait: ChildWait) -> OpenWait:
-    return OpenWait(wait.suspension, lambda *_: wait.check())
