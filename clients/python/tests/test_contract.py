@@ -80,7 +80,7 @@ def test_task_info_equals_the_http_response() -> None:
 
 def test_task_info_reads_every_field() -> None:
     wire_fields = {field.name.removesuffix("_ms") for field in task_pb2.Task.DESCRIPTOR.fields}
-    expected = wire_fields - {"unopened"} | {"error_code", "error_causes"}
+    expected = wire_fields - {"unopened", "has_undos"} | {"error_code", "error_causes"}
     assert {field.name for field in fields(TaskInfo)} == expected
     # Defaults would hide a field that `of` does not pass to the constructor.
     arguments = vars(TaskInfo)["of"].__func__(dict, task_pb2.Task())
@@ -88,7 +88,7 @@ def test_task_info_reads_every_field() -> None:
 
 
 def test_every_submission_field_has_an_option() -> None:
-    assert set(WIRE_FIELDS) == set(Options.__annotations__) - {"key", "child"}
+    assert set(WIRE_FIELDS) == set(Options.__annotations__) - {"key", "child", "undo"}
     sent = {field for field, _, _ in WIRE_FIELDS.values()}
     wire_fields = set(SubmitTaskRequest.DESCRIPTOR.fields_by_name)
     without_option = {
@@ -97,6 +97,7 @@ def test_every_submission_field_has_an_option() -> None:
         "data",
         "parent",
         "parent_fence",
+        "requires_parent_attempt",
         "writer",
         "detached",
         "within",

@@ -26,6 +26,8 @@ from taskmesh.steps.workflow.workflow_family import WorkflowFamily
 from taskmesh.steps.workflow.workflow_steps import WorkflowSteps
 
 PROGRAMS = int(os.environ.get("TASKMESH_PROGRAMS", "60"))
+#: These have found defects.
+KNOWN_SEEDS = (182, 1213, 1434)
 FAULTS = ("kill", "kill", "cancel", "cancel", "outage", "shutdown", "")
 MISHAPS = ("declined", "unstorable", "lost response", "down", "", "", "")
 MAX_STOPS = 25
@@ -143,7 +145,7 @@ class Saga:
             raise WrongEffects(provider.state, provider.history, self._stops, self._description)
 
 
-@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + PROGRAMS))
+@pytest.mark.parametrize("seed", [*KNOWN_SEEDS, *range(FIRST_SEED, FIRST_SEED + PROGRAMS)])
 @pytest.mark.parametrize("infers", [True, False])
 def test_an_order_is_paid_once_and_shipped(seed: int, infers: bool, monkeypatch: Any) -> None:
     if not infers:

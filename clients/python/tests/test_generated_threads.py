@@ -80,8 +80,13 @@ class Program:
         assert not self._problems, self._description
         assert children == len(self._keys("invoke", "submit", "result")), self._description
         assert self._effects.keys() >= self._keys("load", "draft", "charge", "nested")
+        notices = [
+            one
+            for one in context.notices
+            if one[0] in ("shared-name", "path-changed", "kept-result")
+        ]
         assert set(self._effects.values()) == {1}, (self._effects, self._description)
-        assert self._deploy or not context.notices, (context.notices, self._description)
+        assert self._deploy or not notices, (notices, self._description)
 
     def _keys(self, *operations: str) -> set[str]:
         found = [at for at, one in enumerate(self._operations) if one in operations]

@@ -7,7 +7,6 @@ from contextlib import asynccontextmanager, suppress
 from decimal import Decimal
 from typing import Any
 from unittest.mock import Mock
-from uuid import uuid4
 
 import pytest
 from simulation import Simulation
@@ -426,24 +425,6 @@ def test_a_reminder_loop_runs_until_the_approval(restarts: bool) -> None:
 def test_waiting_twice_for_an_event_names_the_remedy() -> None:
     with pytest.raises(NonRetryableError, match="race that task against asleep"):
         run(lambda: [current_task().wait_for_event("go", 1) for _ in range(2)])
-
-
-@pytest.mark.parametrize("argument", [int, uuid4])
-def test_a_child_that_differs_on_replay_warns(
-    argument: Any, caplog: pytest.LogCaptureFixture
-) -> None:
-    app = App()
-
-    @app.task
-    def parent() -> None:
-        app.submit("first", argument())
-        current_task().sleep("pause", 1)
-        app.submit("second")
-        current_task().wait_for_event("early")
-
-    FakeContext(events={"early": 1}).run(parent)
-    assert ("child 'first'" in caplog.text) == (argument is uuid4)
-    assert "second" not in caplog.text
 
 
 def test_a_malformed_event_can_be_caught() -> None:

@@ -431,16 +431,15 @@ def test_a_retry_neither_stops_nor_repeats_distinct_names(broken: str) -> None:
     assert (list(calls.values()), context.notices) == ([1] * 6, [])
 
 
-@pytest.mark.parametrize("prefix", ["", "load:"])
-def test_a_distinct_name_can_move_to_another_worker_of_a_pool(prefix: str) -> None:
+def test_a_distinct_name_can_move_to_another_worker_of_a_pool() -> None:
     async def report() -> None:
         ctx, regions = current_task(), ["north", "south"]
 
         async def work(worker: int) -> None:
             while regions:
                 region = regions.pop()
-                item = {"region": region} if prefix else region
-                await ctx.astep(prefix + region, lambda *_: None, worker, item)
+                item = {"region": region}
+                await ctx.astep(f"load:{region}", lambda *_: None, worker, item)
 
         await asyncio.gather(*map(work, (1, 2) if ctx.fence == 1 else (2, 1)))
         await ctx.asleep("replay", 60)

@@ -15,7 +15,7 @@ from .plain.plain_steps import PlainSteps
 from .relatives import Relatives
 from .run import Run
 from .run_writer import RunWriter
-from .step_log import StepLog
+from .step_log import RERUN_PREFIX, StepLog
 from .step_options import Step
 from .workflow.event_slots import TASK_CLASSES
 from .workflow.policy import Policy
@@ -120,7 +120,8 @@ class Link:
             # A plain handler may have no steps. Otherwise its first one reports the error.
             if self._is_workflow:
                 raise
-        is_new_workflow = self._is_workflow and not log.records()
+        has_records = any(not one.step.name.startswith(RERUN_PREFIX) for one in log.records())
+        is_new_workflow = self._is_workflow and not has_records
         if is_new_workflow:
             is_new_workflow = not (await Relatives(self.run).page(limit=1)).children.total
         self._select_rules(is_new_workflow or log.has(WORKFLOW_MARKER))

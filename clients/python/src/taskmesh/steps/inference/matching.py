@@ -156,8 +156,8 @@ class RecordedName:
         """
         differs = recorded.shape == call.shape and recorded.ids != call.ids
         if caller.is_pooled:
-            is_same = not differs and (recorded.cause == call.cause or _has_item(call, caller))
-            return not (is_same or _names_an_id(call)) and is_constant(call.name, caller)
+            is_same = recorded.cause == call.cause or _has_item(call, caller) or _names_an_id(call)
+            return (differs or not is_same) and is_constant(call.name, caller)
         if not self.is_foreign(recorded, caller):
             return differs and self._is_added_item(call, caller)
         owner, code = self._callers.by_path.get(recorded.path), caller.owner.code

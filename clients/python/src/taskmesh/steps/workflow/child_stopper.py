@@ -111,14 +111,15 @@ class ChildStopper:
             return self._undos.report_unknown(step, child.id, f"child {child.id} was interrupted")
         if may_have_effect or (_is_cut_off(child) and child.history):
             add_notice(log, "unstopped-child", child.type)
-        if history.total or isinstance(outcome, str):
+        has_ended = history.total and not history.used
+        if has_ended or isinstance(outcome, str):
             return []
-        if child.status == pb.TASK_STATUS_DEAD and (
-            final := tries.add(step, outcome, is_final=True).final
-        ):
-            log.mark(ENDED_PREFIX + final.id)
-        else:
+        if child.status == pb.TASK_STATUS_DEAD and not history.final:
+            tries.add(step, outcome, is_final=True)
+        if history.final is None:
             self._steps.invokes.on_cancelled(child.id, self._run.assigned.fence)
+        elif not tries.is_handled(history.final.id):
+            log.mark(ENDED_PREFIX + history.final.id)  # A retry then replaces the child.
         return []
 
 

@@ -106,7 +106,8 @@ class WorkflowFamily(Family[Site]):
             if child and not self._was_cancelled(child.id):
                 step = child_step(task.type, child.id) if invoke else None
                 data = None if key is None else task.data
-                self._inference.kept.on_child(task.type, data, child.position, step)
+                if not (step and self._steps.tries.history(step).final):
+                    self._inference.kept.on_child(task.type, data, child.position, step)
             if call:
                 self._steps.reach(call.label)
         placeholder = None if child else self._steps.skipped(f"child {task.type!r}")
