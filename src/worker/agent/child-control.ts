@@ -15,6 +15,8 @@ export interface ChildCalls {
 }
 
 const FINISHED = new Set([TaskStatus.COMPLETED, TaskStatus.DEAD, TaskStatus.CANCELLED]);
+/** The handler may have continued after these. */
+const INTERRUPTED = new Set([AttemptOutcome.CANCELLED, AttemptOutcome.LOST, AttemptOutcome.LAPSED]);
 /** The state of a tree is the first of these that any of its tasks has. */
 const PRECEDENCE = ["open-descendants", "rollback-failed", "interrupted", "started", "cancelled"];
 
@@ -70,8 +72,7 @@ async function stateOf(calls: ChildCalls, task: Task | undefined): Promise<Child
   if (status !== TaskStatus.CANCELLED) return { state: "started" };
   const outcome = history.at(-1)?.outcome;
   if (outcome === undefined) return { state: "cancelled" };
-  // A handler can ignore its cancellation.
-  if (outcome === AttemptOutcome.CANCELLED) return { state: "interrupted" };
+  if (INTERRUPTED.has(outcome)) return { state: "interrupted" };
   if (outcome !== AttemptOutcome.SUSPENDED) return { state: "started" };
   const { steps, failures } = await calls.steps(id);
   const hasRun = failures.length > 0 || steps.some(({ kind }) => kind === StepKind.RUN);

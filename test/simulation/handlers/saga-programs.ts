@@ -74,7 +74,10 @@ class Order {
           });
         }
         const call = this.#call(process, action, month);
-        const outer = action.form === "step" ? call : () => ctx.step("call", call, {});
+        const outer =
+          action.form === "step"
+            ? call
+            : () => ctx.step("call", call, {}).finally(() => process.io(150));
         return ctx.step(action.name, outer, { undo });
       };
       const payment = this.program.startsInParallel
@@ -163,12 +166,11 @@ export async function checkSaga(seed: number, example?: Example) {
     await task.idle(5_000);
     const error = errorOf(task) ?? "cancelled";
     const tasks = task.worker.tasks;
-    const needsAttention =
-      tasks.some(
-        (one) =>
-          one.notices.some((notice) => /^un(?:stopped|confirmed)/.test(notice)) ||
-          errorOf(one) === "UndoFailedError",
-      ) || tasks.slice(1).some((child) => errorOf(child) === "UnstorableResultError");
+    const needsAttention = tasks.some(
+      (one) =>
+        one.notices.some((notice) => /^un(?:stopped|confirmed)/.test(notice)) ||
+        errorOf(one) === "UndoFailedError",
+    );
     if (provider.active.size > 0 && !needsAttention)
       violations.push(`the order is ${error} with ${[...provider.active.values()].join()}`);
     if (["ReplayDivergedError", "StaleResultError"].includes(error))

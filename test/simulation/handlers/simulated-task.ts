@@ -492,18 +492,20 @@ export class SimulatedTask {
   #outcomeOf(id: string) {
     const { outcome } = this.childTasks.get(id) ?? {};
     const resultJson = outcome?.kind === "result" ? outcome.json : (this.childData.get(id) ?? "");
-    return { id, type: "", status: this.#statusOf(id), error: null, resultJson } as const;
+    const error = (outcome?.kind === "failure" ? outcome.failure.error : null) as never;
+    return { id, type: "", status: this.#statusOf(id), error, resultJson } as const;
   }
 
   /** A child as the mesh reports it. */
   #viewOf(id: string): Task {
-    const [child, { status, resultJson }] = [this.childTasks.get(id), this.#outcomeOf(id)];
+    const [child, { status, resultJson, error }] = [this.childTasks.get(id), this.#outcomeOf(id)];
     const view = {
       ...Task.decode(new Uint8Array()),
       id,
       type: id.replace(/ .*/, ""),
       parent: "parent",
       result: resultJson,
+      error,
     };
     view.status = STATUSES[status];
     if (child === undefined) return view;

@@ -165,7 +165,7 @@ export class RunState implements ThreadRun {
     this.errors = this.failures = new StepFailures(this.log, this.calls, this.turns);
     this.functions = new StepFunctions(
       () => store.signal,
-      (scope) => idempotencyKeyOf(options.task.id, this.log, scope),
+      (step) => idempotencyKeyOf(options.task.id, this.log, step),
       options.hasOrderedKey === true,
       options.onStepError,
     );

@@ -1,7 +1,6 @@
 // Runs the function of a step, under its timeout and with its idempotency key.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { createHash } from "node:crypto";
-import { markedName } from "../../../contract/marker-names.js";
 import { KEY_HOLD_MS } from "../../../contract/worker-protocol.js";
 import { AttemptAborted, type StepContext, StepTimeoutError } from "../handler.js";
 import { startTimer } from "../real-time.js";
@@ -47,7 +46,7 @@ const scopes = new AsyncLocalStorage<StepScope>();
 
 export class StepFunctions {
   readonly #signal: () => AbortSignal;
-  readonly #keyOf: (scope: StepScope) => string;
+  readonly #keyOf: (step: string) => string;
   /** These abort the running functions that were given a signal. */
   readonly #aborts = new Set<(reason: unknown) => void>();
   /** The calls that have not returned, by step name. Undefined unless the task has an ordered or debounce key. */
@@ -58,7 +57,7 @@ export class StepFunctions {
   /** @param signal returns the attempt's signal */
   constructor(
     signal: () => AbortSignal,
-    keyOf: (scope: StepScope) => string,
+    keyOf: (step: string) => string,
     hasOrderedKey: boolean,
     onError?: (error: unknown) => Promise<unknown> | undefined,
   ) {
@@ -146,7 +145,7 @@ export class StepFunctions {
   ): Promise<unknown> {
     const { name } = scope;
     const controller = new AbortController();
-    const context = contextOf(controller.signal, () => this.#keyOf(scope));
+    const context = contextOf(controller.signal, () => this.#keyOf(name));
     let stopGrace: (() => void) | undefined;
     const abort = (reason: unknown): void => {
       if (undo === undefined) controller.abort(reason);
@@ -196,18 +195,12 @@ export function outermostOf(scope: StepScope): StepScope {
 
 /**
  * The stored name already differs for each iteration, and after an undo. An effect is also meant to happen again after
- * a retry from a step, and once a rollback has had the operator reverse it. Changing this function would repeat the
- * effects of unfinished steps.
+ * a retry from a step. Changing this function would repeat the effects of unfinished steps.
  */
-export function idempotencyKeyOf(taskId: string, log: StepLog, scope: StepScope): string {
-  const step = markedName(outermostOf(scope).name);
-  const isReversal = (position: number): boolean =>
-    position < log.lastPositionOf("rolled-back:") &&
-    log.steps[position]?.name.replace(/^\w+:reported:\d+:\d+:/, "") === step;
+export function idempotencyKeyOf(taskId: string, log: StepLog, step: string): string {
   const retry = log.steps[log.lastPositionOf("retried:")]?.name ?? "";
-  const reversals = log.positionsOf("reported:").filter(isReversal).length;
   return createHash("sha256")
-    .update(JSON.stringify([taskId, scope.name, retry, reversals]))
+    .update(JSON.stringify([taskId, step, retry]))
     .digest("hex")
     .replace(/^(.{8})(.{4})(.{3})(.{3})(.{12}).*/, "$1-$2-4$3-8$4-$5");
 }

@@ -117,10 +117,12 @@ export class FinalErrors implements ErrorRules {
     return final;
   }
 
-  /** Stores an error that the task dies with, although the handler does not receive it. */
-  storeEnded(step: string, error: unknown): Promise<unknown> {
-    const stored = this.storeFinal(step, error, 0);
-    return unobserved.all([stored, this.#run.log.appendMarker(`ended:${this.lastId(step)}`)]);
+  /** Lets a retry discard the step's final error, unless it was handled. @param error default: the stored one */
+  storeEnded(step: string, error?: unknown): Promise<unknown> {
+    const stored = error === undefined ? undefined : this.storeFinal(step, error, 0);
+    const id = this.lastId(step);
+    const isOpen = !this.#isHandled(id) && !this.#has("ended", id);
+    return unobserved.all([stored, isOpen ? this.#run.log.appendMarker(`ended:${id}`) : undefined]);
   }
 
   hasFailed(step: string): boolean {

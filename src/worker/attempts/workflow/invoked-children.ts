@@ -21,6 +21,7 @@ import {
   undoneAt,
   undoneMarkerOf,
 } from "./undo-record.js";
+import { hasLostResult, storeUnstored } from "./unstored-results.js";
 
 /** By the state of a child. The mesh wakes the task as soon as a child finishes, but not for the other changes. */
 const POLL_MS = { spared: 1_000, "open-descendants": 5_000, "rolling-back": 60_000 };
@@ -136,8 +137,12 @@ export class InvokedChildren {
           return reportUnknown("has completed, but its result cannot be stored, so reverse it");
         }
       case "dead":
-        if (!errors.hasFinal(name))
-          await errors.storeEnded(name, new ChildFailedError({ ...child, status: "dead" }));
+        if (errors.hasFinal(name)) await errors.storeEnded(name);
+        else {
+          const error = new ChildFailedError({ ...child, status: "dead" });
+          await errors.storeEnded(name, error);
+          if (hasLostResult(error)) await storeUnstored(this.#run, name, error);
+        }
         return [];
       case "interrupted":
       case "started":

@@ -200,7 +200,7 @@ export class Rollback {
         problems.push({ text, unknown });
       }
     }
-    if (problems.length === 0) return;
+    if (problems.length === 0) return this.#markReversed();
     await this.#errors.endUnhandled();
     if (run.suspender.isEnding) return never();
     for (const id of problems.flatMap(({ unknown = [] }) => unknown))
@@ -210,6 +210,16 @@ export class Rollback {
       `${problems.map(({ text }) => text).join("; ")}${omitted > 0 ? `; and ${omitted} more` : ""}. ` +
         `To continue the rollback, run: taskmesh retry ${run.options.task.id}`,
     );
+  }
+
+  /** The operator has reversed the reported steps, so they and their nested steps must take effect again. */
+  async #markReversed(): Promise<void> {
+    const { log } = this.#run;
+    for (const [id, { position }] of log.markers("reported:")) {
+      const name = /^\d+:\d+:(.+)/s.exec(id)?.[1];
+      if (name !== undefined && position > log.lastPositionOf("rollback:"))
+        await log.appendMarker(undoneMarkerOf({ name, fence: 0 }));
+    }
   }
 
   /** Reports the steps that have an undo but no result for it, although their functions have finished. */

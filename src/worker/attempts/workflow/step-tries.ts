@@ -7,7 +7,7 @@ import { monotonicMs, startTimer } from "../real-time.js";
 import type { Call } from "../replay/calls.js";
 import { never, type RunState } from "../replay/run-state.js";
 import { backoffLingerMs, type StepPolicy } from "../steps/step-arguments.js";
-import { outermostOf, type StepFunction } from "../steps/step-function.js";
+import { outermostOf, type StepFunction, type StepScope } from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
 import { unobserved } from "../steps/timer-hook.js";
 import type { ChildRecord } from "./child-record.js";
@@ -119,12 +119,12 @@ export class StepTries {
         return result;
       } catch (error) {
         if (!(error instanceof NonRetryableError)) throw error;
-        return this.#stopUnstored(step, error);
+        return this.stopUnstored(name, error, scope);
       }
     }
     const { error, durationMs } = tried;
     run.options.store.signal.throwIfAborted();
-    if (tried.hasReturned) return this.#stopUnstored(step, error);
+    if (tried.hasReturned) return this.stopUnstored(name, error, scope);
     // The enclosing step may have timed out, and started another try.
     if (run.isInterrupted || scope?.isRunning === false) return undefined;
     if (run.suspender.isEnding) {
@@ -145,7 +145,7 @@ export class StepTries {
   }
 
   /** The handler must not receive this error, because a fallback would add a second effect. */
-  async #stopUnstored({ name, sequence: { scope } }: Step, error: unknown): Promise<undefined> {
+  async stopUnstored(name: string, error: unknown, scope?: StepScope): Promise<undefined> {
     const run = this.#run;
     await unobserved.all([
       this.#errors.storeEnded(name, error),

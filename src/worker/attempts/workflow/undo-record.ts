@@ -16,7 +16,7 @@ export interface Announcement extends Pick<StoredStep, "position" | "fence"> {
   readonly previous: Announcement | undefined;
 }
 
-export interface UndoneResult extends StoredStep {
+export interface UndoneResult extends Pick<StoredStep, "value" | "position"> {
   /** The position of its `undone:` marker. */
   readonly undoneAt: number;
 }
@@ -78,7 +78,10 @@ export function announcementsIn(log: StepLog): Map<string, Announcement> {
   return latest;
 }
 
-/** It names the result's fence, because a retry from a step keeps the marker and may discard the result. */
+/**
+ * It names the result's fence, because a retry from a step keeps the marker and may discard the result.
+ * The fence is 0 for a step without a result, which the operator has reversed.
+ */
 export function undoneMarkerOf({ name, fence }: Pick<StoredStep, "name" | "fence">): string {
   return `undone:${tryIdOf(name, fence)}`;
 }
@@ -103,11 +106,12 @@ export function undoneAt(log: StepLog, step: string): number {
 
 /** The result of a step that an earlier rollback has undone. The active one still replays the steps that it undoes. */
 export function findUndone(log: StepLog, name: string): UndoneResult | undefined {
+  if (log.lastPositionOf("undone:") < 0) return undefined;
   const result = log.find(StepKind.RUN, name);
-  const marker = result && log.findMarker(undoneMarkerOf(result));
-  if (result === undefined || marker === undefined) return undefined;
+  const marker = log.findMarker(undoneMarkerOf(result ?? { name, fence: 0 }));
+  if (marker === undefined) return undefined;
   const isActive = log.isRollingBack && marker.position > log.lastPositionOf("rollback:");
-  return isActive ? undefined : { ...result, undoneAt: marker.position };
+  return isActive ? undefined : { ...(result ?? marker), undoneAt: marker.position };
 }
 
 export function isUndone(log: StepLog, name: string): boolean {

@@ -1,5 +1,6 @@
 // A step whose result cannot be stored has still taken effect. Its `unstored:` marker stops the task until an operator
 // decides to run the step again.
+import { ChildFailedError } from "../handler.js";
 import { describeThrown } from "../outcome.js";
 import type { RunState } from "../replay/run-state.js";
 import { tryIdOf } from "../steps/step-errors.js";
@@ -15,6 +16,12 @@ export interface Unstored {
 export function storeUnstored(run: RunState, step: string, cause: unknown): Promise<number> {
   const value = JSON.stringify({ step, reason: describeThrown(cause) } satisfies Unstored);
   return run.log.appendMarker(`unstored:${run.fence}:${tryIdOf(step, 0)}`, value);
+}
+
+/** Whether a child has died of such a result, or of its own. */
+export function hasLostResult(error: Error): boolean {
+  const name = error instanceof ChildFailedError && error.errorName;
+  return name === "UnusableResult" || name === "UnstorableResultError";
 }
 
 /** Those since the last `retry --failed`. */

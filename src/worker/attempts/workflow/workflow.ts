@@ -26,7 +26,7 @@ import { Rollback, type UnfinishedCall } from "./rollback.js";
 import { Sequence } from "./sequence.js";
 import { type Outcome, StepTries } from "./step-tries.js";
 import { type Announcement, announcementsIn, generationsOf } from "./undo-record.js";
-import { unstorableError, unstoredIn } from "./unstored-results.js";
+import { hasLostResult, unstorableError, unstoredIn } from "./unstored-results.js";
 
 export class Workflow {
   readonly children: ChildRecord;
@@ -151,6 +151,8 @@ export class Workflow {
       const outcome = await results.outcomeOf(child, isNew);
       this.invoked.onFinished(child.id);
       call.isSettling = true;
+      if ("error" in outcome && hasLostResult(outcome.error))
+        return this.#tries.stopUnstored(name, outcome.error);
       if ("error" in outcome) return this.errors.storeFinal(name, outcome.error, 0);
       const value = serializeResult(name, outcome.result);
       const stored = run.log.append({ kind: StepKind.RUN, name, value, durationMs: 0 });
