@@ -177,7 +177,7 @@ export class HandlerRun implements WriterScope {
     return (this.#lazyChildren ??=
       workflow === undefined
         ? new Children(this.mesh, this.steps)
-        : new WorkflowChildren(this.mesh, run, workflow.children, workflow.inference));
+        : new WorkflowChildren(this.mesh, run, workflow.children));
   }
 
   get writer(): Writer | undefined {

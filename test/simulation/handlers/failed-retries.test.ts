@@ -83,7 +83,7 @@ describe("a retry of the failed steps", () => {
         if (loaded.length < 4) throw new NonRetryableError("some loads failed");
       });
 
-      expect(outcome).toMatchObject(end === "stops" ? deadWith("--from-step '") : COMPLETED);
+      expect(outcome).toMatchObject(end === "stops" ? deadWith("{ key }") : COMPLETED);
     });
 
     test.for(["shared", "index"] as const)(

@@ -799,12 +799,13 @@ describe("a parent that is still waiting for its children", () => {
     },
   );
 
-  test("fails if a deploy shifts the positions of children with timestamps", async () => {
+  test("is reported if a deploy shifts the positions of children with timestamps", async () => {
     const mode = "with timestamps";
     const task = waitingParent(payHandler("payout", mode), payHandler("fee payout", mode));
 
-    expect(await task.finish()).toHaveProperty("failure.error.name", "ReplayDivergedError");
-    expect([...task.children.keys()]).toEqual(["pay #1"]);
+    await task.finish();
+
+    expect(task.notices).toEqual(["child-changed:pay"]);
   });
 
   test("accepts a child that a deploy adds after the others", async () => {

@@ -44,6 +44,7 @@ async function runWithDeploy(before: string, after: string, pause: Pause) {
   task.sendEventAt(2_000, "go");
   const outcome = await task.finish();
   return {
+    notices: task.notices,
     children: [...task.childData.values()].map(nameOf).join(" "),
     result: outcome?.kind === "result" ? (JSON.parse(outcome.json) as string) : outcome,
   };
@@ -76,14 +77,12 @@ describe.for(PAUSES)("with a pause for %s", (pause) => {
     expect(await runWithDeploy(before, after, pause)).toMatchObject({ children, result: DIVERGED });
   });
 
-  // A plain retry has no record to compare with.
-  if (pause === "retry") return;
   test.for([
-    ["a | c", "| c", "a"],
-    ["a@ | c@", "| c@", "a"],
-    ["a@ |", "x@ a@ |", "a"],
-  ] as const)("%s fails as %s, because the record differs", async ([before, after, children]) => {
-    expect(await runWithDeploy(before, after, pause)).toMatchObject({ children, result: DIVERGED });
+    ["a | c", "| c"],
+    ["a@ | c@", "| c@"],
+    ["a@ |", "x@ a@ |"],
+  ] as const)("%s is reported as %s", async ([before, after]) => {
+    expect((await runWithDeploy(before, after, pause)).notices).toEqual(["child-changed:pay"]);
   });
 });
 

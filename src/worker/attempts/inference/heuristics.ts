@@ -45,6 +45,7 @@ export function createInference(
 
 class Heuristics extends SharedNames implements Inference {
   readonly blame: Blame;
+  readonly kept: KeptResults;
   readonly #parts: RunParts;
   readonly #sequence: ObservedSequence;
   readonly #retried: RetriedIterations;
@@ -54,6 +55,7 @@ class Heuristics extends SharedNames implements Inference {
     const [{ run, record, isStrict }, { scope, turns, numbering }] = [parts, sequence];
     super(run, turns, record, scope === undefined ? "" : shortDigest(scope.name), !isStrict);
     this.blame = parts.blame;
+    this.kept = parts.kept;
     this.#parts = parts;
     this.#sequence = sequence;
     this.#retried = new RetriedIterations(run.log, numbering);
@@ -108,15 +110,12 @@ class Heuristics extends SharedNames implements Inference {
     return isNew ? this.admitEffect() : undefined;
   }
 
-  confirmChild(type: string, dataJson: string, position: number | undefined): boolean {
-    return !this.#parts.kept.checkChild(type, dataJson, position);
-  }
-
   confirm(call: Call, { given, name }: NamedStep): boolean {
     const [{ run, kept }, { section, isParallel }] = [this.#parts, this.branches];
     this.readMember(call);
-    if (this.#retried.hasShifted(name, section, isParallel) && !run.log.isRollingBack)
-      run.diverge(this.#retried.later.errorFor(run, `step "${given}"`, "name"));
+    const from = this.#retried.findShift(name, section, isParallel);
+    if (from !== undefined && !run.log.isRollingBack)
+      run.diverge(sharedNameError(`step "${given}"`, run, [from]));
     return !kept.checkStep(name);
   }
 
@@ -131,20 +130,9 @@ class Heuristics extends SharedNames implements Inference {
     this.blame.onError(error, this.branches);
   }
 
-  onChildren(wait: number, completed: number): void {
-    this.#retried.later.onChildren(wait, completed);
-  }
-
   onSettled(hasReturned: boolean): void {
     if (!this.#sequence.scope) this.blame.isDeliberate = this.#parts.run.turns.isInTurn;
     if (hasReturned) this.branches.joinIfAlone();
-  }
-
-  explainUnmatched(type: string, position: number | undefined): Error | undefined {
-    const [{ run, kept }, { later }] = [this.#parts, this.#retried];
-    const stale = kept.unmatchedError(type, position);
-    if (stale !== undefined || !later.covers(position)) return stale;
-    return later.errorFor(run, `a child of type "${type}"`, "key");
   }
 
   onSuspended(): void {
@@ -177,8 +165,8 @@ function sharedNameError(name: string, run: RunState, steps: readonly string[]):
     firstPositionOf(run.log, StepKind.RUN, step) ?? run.log.count;
   const [first] = steps.toSorted((a, b) => positionOf(a) - positionOf(b));
   return new ReplayDivergedError(
-    `parallel branches share ${name}, and this replay reached it in another order, so a branch could get another's result. ` +
+    `several items share ${name}, and this replay reached it in another order, so one could get another's result. ` +
       `Put the item's ID in that name for new tasks. If a deploy has changed the branches, revert it and run "taskmesh retry ${run.options.task.id}"` +
-      repeatHint(run, "Otherwise, this repeats every branch", first),
+      repeatHint(run, "Otherwise, this repeats every item", first),
   );
 }

@@ -70,6 +70,12 @@ export interface Inference extends Sequencer {
     /** The errors that have led the handler to throw. */
     find(thrown: unknown): readonly Received[];
   };
+  /** Finds the children that have received a result which a rollback has undone. */
+  readonly kept: {
+    /** Returns whether it has stopped the run. */
+    checkChild(type: string, dataJson: string, position: number | undefined): boolean;
+    unmatchedError(type: string, position: number | undefined): Error | undefined;
+  };
   /** Whether a result that a branch has received is not yet known to be its own. */
   readonly isProvisional: boolean;
   /** Whether `confirm` needs the latest step's branch to be awaiting it, which takes a few microtasks. */
@@ -84,17 +90,11 @@ export interface Inference extends Sequencer {
   nameOfStep(name: string): string | Promise<string>;
   admit(call: Call, history: CallHistory): Promise<void> | undefined;
   admitRequest(isNew: boolean): Promise<void> | undefined;
-  /** Whether a call with this data may receive the child that is recorded at this position. */
-  confirmChild(type: string, dataJson: string, position: number | undefined): boolean;
   /** Whether an admitted step may continue. Call it in a function that the step's branch is awaiting. */
   confirm(call: Call, step: NamedStep): boolean;
   /** @param retriedId that of the step's last final error which an operator has retried */
   onResult(step: NamedStep, value: string | undefined, retriedId: string | undefined): void;
   onError(error: Received): void;
-  /** Called for the outcome of a wait for children, with its number and the count of completed ones. */
-  onChildren(wait: number, completed: number): void;
   onPatched(): PassedBy;
   onSettled(hasReturned: boolean): void;
-  /** Why no call has claimed the child at this position, if a retry can explain it. */
-  explainUnmatched(type: string, position: number | undefined): Error | undefined;
 }

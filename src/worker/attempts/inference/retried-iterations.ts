@@ -3,10 +3,10 @@
 // The rest of that iteration gets names such as `send@load#3`, until the retried step's counterpart shows that another
 // iteration has begun. Names alone cannot always show that, so the later calls are checked against their record.
 import { StepKind } from "../../../gen/mesh/v1/steps.js";
+import type { ChildCounts } from "../handler.js";
 import type { StepLog } from "../steps/step-log.js";
 import type { StepNames } from "../workflow/step-names.js";
 import { kindOf } from "./blame.js";
-import { LaterLoops } from "./later-loops.js";
 import {
   contains,
   firstPositionOf,
@@ -16,7 +16,6 @@ import {
 } from "../workflow/retry-gaps.js";
 
 export class RetriedIterations {
-  readonly later: LaterLoops;
   readonly #log: StepLog;
   readonly #names: StepNames;
   /** `section` is that of the step's parallel branches, if any. */
@@ -29,11 +28,14 @@ export class RetriedIterations {
   #resumption: (Gap & { readonly next: string }) | undefined;
   /** The records that followed the error of a sequential step, up to the first one that this run has called too. */
   readonly #reactions: { readonly from: number; readonly retry: number; to?: number }[] = [];
+  /** The calls since the latest retried step, with the length of the log when each was made. */
+  readonly #namedAt = new Map<string, number>();
+  /** For a step that continues a series of those calls: the previous one of its name. */
+  readonly #predecessors = new Map<string, string>();
   /** Whether a step has failed since the latest retried one. */
   #hasFailed = false;
 
   constructor(log: StepLog, names: StepNames) {
-    this.later = new LaterLoops(log);
     this.#log = log;
     this.#names = names;
   }
@@ -47,9 +49,40 @@ export class RetriedIterations {
     const previous = names.peek(kind, name, -1);
     const gap = this.#resume(kind, names.peek(kind, name));
     const path = names.take(kind, gap === undefined ? name : this.#resumedName(kind, name, gap));
-    if (kind === StepKind.RUN) this.later.onNumbered(path, previous);
+    // After a parallel batch, new records show that the next batch has begun, which repeats its names anyway.
+    const isSequential = this.#gaps.length > 0 && this.#gaps.at(-1)?.section === undefined;
+    const namedAt = kind === StepKind.RUN ? this.#namedAt.get(previous) : undefined;
+    if (namedAt !== undefined && (isSequential || namedAt === this.#log.count))
+      this.#predecessors.set(path, previous);
+    this.#namedAt.set(path, this.#log.count);
     if (kind === StepKind.RUN && this.#gaps.length > 0) this.#called.add(path);
     return path;
+  }
+
+  /** Returns the step from which to retry, if an item may have got the number of another. */
+  findShift(step: string, section: number, isParallel: boolean): string | undefined {
+    const previous = this.#predecessors.get(step);
+    if (previous === undefined && this.#gaps.length === 0) return undefined;
+    const gaps = [...this.#recounts, ...this.#gaps];
+    // If a retried item joins the list of a later loop, every record matches, and the last item runs twice.
+    const hasGrown =
+      previous !== undefined &&
+      this.#positionOf(step) === undefined &&
+      gaps.some((gap) => gap.section !== section && contains(gap, this.#positionOf(previous)));
+    if (!hasGrown && !this.#isReordered(step, section, isParallel)) return undefined;
+    // A retry from a later step would discard the new results of earlier ones, and keep their errors.
+    return gaps
+      .sort((a, b) => b.from - a.from)
+      .reduce((later, gap) => (gap.to > later.from ? gap : later)).step;
+  }
+
+  /** The waits for children that had dead ones before a retry. */
+  get #recounts(): (Gap & { readonly section?: undefined })[] {
+    return this.#log.positionsOf("children:").flatMap((from) => {
+      const { name: step = "", value = "" } = this.#log.steps[from] ?? {};
+      const to = this.#log.positionsOf("rerun:").find((one) => one > from);
+      return to && (JSON.parse(value) as Partial<ChildCounts>).dead ? { step, from, to } : [];
+    });
   }
 
   /** Only the mesh's numbers receive events, so such a wait takes the first one that no recorded wait has. */
@@ -88,7 +121,8 @@ export class RetriedIterations {
     if (handled === undefined && this.#gaps.length === 0) return;
     const [from = failed, to] = [this.#positionOf(step), retryAfter(this.#log, ended)];
     this.#gaps.push({ step, from, to, section });
-    this.later.onRetried({ step, from, to }, section);
+    this.#namedAt.clear();
+    this.#namedAt.set(step, -1);
     this.#hasFailed = false;
     if (section !== undefined) return;
     this.#reactions.push({ from, retry: retryAfter(this.#log, from) });
@@ -99,8 +133,7 @@ export class RetriedIterations {
   }
 
   /** An item may have got the number of another if the steps of a gap are now called in another order. */
-  hasShifted(step: string, section: number, isParallel: boolean): boolean {
-    if (this.later.hasGrown(step, section)) return true;
+  #isReordered(step: string, section: number, isParallel: boolean): boolean {
     if (isParallel || this.#reactions.length === 0) return false;
     const position = this.#positionOf(step);
     const isInGap = this.#gaps.some((one) => one.section !== section && contains(one, position));

@@ -6,23 +6,17 @@
 // See docs/internals/decisions/0015-deterministic-child-ids.md.
 import { warnAboutChangedChild } from "../../../contract/task-types/warnings.js";
 import { type ExistingChild, shortDigest } from "../mesh-requests.js";
-import { isStep, type RecordedCall } from "./calls.js";
-import type { RunState } from "./run-state.js";
 
 /** If there are more children, all are identified by their position alone. */
 const MAX_CHILDREN_READ = 10_000;
 /** Range of the number of children read in one batch. Reading stops when none of a batch exists. */
 const MIN_READ_BATCH = 4;
 const MAX_READ_BATCH = 64;
-/** The marker of a failed submission, whose child a later run may add. */
-export const REJECTED_CHILD_MARKER = "rejected-child";
 
 export interface Submission {
   /** The call's position among the submissions of its type, starting at 1. */
   readonly position: number;
   readonly dataJson: string;
-  /** The call's `uniqueKey` may have matched another task, which leaves no child at its position. */
-  readonly mayBeDeduplicated: boolean;
 }
 
 export interface Placement<Call> {
@@ -47,7 +41,6 @@ export class ChildMatching<Call extends Submission> {
   readonly #type: string;
   readonly #firstPosition: number;
   readonly #read: ReadChildren;
-  readonly #run: RunState | undefined;
   readonly #existing = new Map<number, ExistingChild>();
   /** The positions of the existing children that no call has matched, by the digest of their data. */
   readonly #unmatched = new Map<string, Set<number>>();
@@ -60,17 +53,12 @@ export class ChildMatching<Call extends Submission> {
   #isComplete = false;
   readonly #assumed = new Map<number, Call>();
   #hasMoved = false;
-  #contradictsRecord = false;
 
-  /**
-   * @param firstPosition the position of its first call
-   * @param run omitted inside a step, where the record does not show the order of calls
-   */
-  constructor(type: string, firstPosition: number, read: ReadChildren, run?: RunState) {
+  /** @param firstPosition the position of its first call */
+  constructor(type: string, firstPosition: number, read: ReadChildren) {
     this.#type = type;
     this.#firstPosition = firstPosition;
     this.#read = read;
-    this.#run = run;
   }
 
   /** Whether an assumption is unsafe. A later call may still displace it. */
@@ -78,8 +66,8 @@ export class ChildMatching<Call extends Submission> {
     return this.#hasMoved && this.#assumed.size > 0;
   }
 
-  /** Returns undefined if the record contradicts an assumption. Calls in the same microtask are placed together. */
-  async place(call: Call): Promise<Placement<Call> | undefined> {
+  /** Calls in the same microtask are placed together. */
+  async place(call: Call): Promise<Placement<Call>> {
     const pending: PendingCall<Call> = { call, digest: shortDigest(call.dataJson) };
     this.#pending.push(pending);
     try {
@@ -94,7 +82,7 @@ export class ChildMatching<Call extends Submission> {
     for (const entry of batch) entry.placement = this.#matchSamePosition(entry);
     for (const entry of batch) entry.placement ??= this.#matchOtherPosition(entry);
     for (const entry of batch) entry.placement ??= this.#placeUnmatched(entry.call);
-    return this.#contradictsRecord ? undefined : pending.placement;
+    return pending.placement ?? this.#placeUnmatched(call);
   }
 
   async #load(): Promise<void> {
@@ -150,14 +138,11 @@ export class ChildMatching<Call extends Submission> {
     const assumed = this.#unclaimed.has(call.position) ? call.position : other;
     if (assumed !== undefined) {
       this.#assumed.set(assumed, call);
-      this.#contradictsRecord ||= this.#hasPassed(assumed);
       warnAboutChangedChild(this.#type);
       return { ...this.#claim(assumed), isAssumed: true };
     }
     let position = this.#claimed.has(call.position) ? this.#lastPosition + 1 : call.position;
     while (this.#claimed.has(position)) position += 1;
-    if (this.#assumed.size > 0 && !call.mayBeDeduplicated && position === this.#lastPosition + 1)
-      this.#contradictsRecord ||= this.#isExtra();
     return this.#claim(position);
   }
 
@@ -165,36 +150,5 @@ export class ChildMatching<Call extends Submission> {
     this.#claimed.add(position);
     this.#unclaimed.delete(position);
     return { position, exists: this.#existing.has(position) };
-  }
-
-  /** Whether this run has finished a step or wait that followed the child's submission. */
-  #hasPassed(position: number): boolean {
-    const calls = this.#run?.calls;
-    const next = this.#callAfter(position);
-    // A stored result arrives immediately, and may overtake the I/O of a parallel branch.
-    if (calls === undefined || next === undefined || (isStep(next) && calls.hasUnprompted))
-      return false;
-    return calls.wasCalled(next.key) && !calls.open.has(next.key);
-  }
-
-  /** Whether the earlier run continued from here without another submission. */
-  #isExtra(): boolean {
-    const run = this.#run;
-    const next = this.#callAfter(this.#lastPosition);
-    if (run === undefined || next === undefined || run.calls.hasUnprompted) return false;
-    const isBefore = run.calls.lastUnreached !== undefined && !run.calls.wasCalled(next.key);
-    return isBefore && run.log.findMarker(REJECTED_CHILD_MARKER) === undefined;
-  }
-
-  /** The first step or wait that was recorded after a child was created. */
-  #callAfter(position: number): RecordedCall | undefined {
-    const createdAtMs = this.#existing.get(position)?.createdAtMs ?? Infinity;
-    const next = this.#run?.calls.recorded.find(({ atMs }) => atMs > createdAtMs);
-    if (this.#run === undefined || next === undefined) return undefined;
-    // The handler may have submitted the child between two calls of a step, or on a branch that was voided.
-    const { failures } = this.#run;
-    const isUnreliable =
-      failures.hasFailedBefore(next.step.name) || failures.isRetriedBefore(next.step.position);
-    return isUnreliable ? undefined : next;
   }
 }

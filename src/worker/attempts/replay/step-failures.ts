@@ -50,28 +50,11 @@ export class StepFailures {
   readonly #uncaught = new Map<Failure, string[]>();
   /** The last errors of steps that have used all their attempts, with the names of those steps. */
   readonly #finalErrors = new Map<unknown, string>();
-  #firstVoided: number | undefined;
 
   constructor(log: StepLog, calls: Calls, turns: Turns) {
     this.#log = log;
     this.#calls = calls;
     this.#turns = turns;
-  }
-
-  /** Whether an earlier run called the step, even if its error has been voided. */
-  hasFailedBefore(step: string): boolean {
-    return this.#log.findMarker(`failed:${tryIdOf(step, 1)}`) !== undefined;
-  }
-
-  /** Whether an error that was stored before `position` has been voided, so that its step runs again. */
-  isRetriedBefore(position: number): boolean {
-    this.#firstVoided ??= Math.min(
-      ...Array.from(
-        this.#log.markers("rethrown:"),
-        ([id]) => this.#log.findMarker(`failed:${id}`)?.position ?? 0,
-      ),
-    );
-    return this.#firstVoided < position;
   }
 
   /** Returns the error of this call of the step, if an earlier run stored one. */

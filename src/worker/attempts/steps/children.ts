@@ -15,12 +15,7 @@ import {
   type Sibling,
 } from "../mesh-requests.js";
 import { isStep, type RecordedCall, ReplayDivergedError } from "../replay/calls.js";
-import {
-  ChildMatching,
-  type Placement,
-  REJECTED_CHILD_MARKER,
-  type Submission,
-} from "../replay/child-matching.js";
+import { ChildMatching, type Placement, type Submission } from "../replay/child-matching.js";
 import { never, type RunState } from "../replay/run-state.js";
 import type { StepScope } from "./step-function.js";
 import { childRequestOf, splitChildOptions } from "./step-arguments.js";
@@ -61,6 +56,7 @@ interface Checkpoint extends Outcome {
 interface ChildCall extends Submission {
   readonly request: ChildRequest;
   readonly scope: StepScope | undefined;
+  readonly mayBeDeduplicated: boolean;
 }
 
 /**
@@ -92,7 +88,6 @@ export class Children {
   readonly #matchings = new Map<StepScope | undefined, Map<string, ChildMatching<ChildCall>>>();
   /** By name, the first call of each step that has submitted a child in this run. */
   readonly #firstScopes = new Map<string, StepScope>();
-  #hasRejection = false;
   #hasChildSinceWait = false;
   /** Each step counts separately, because a replay skips its submissions. */
   readonly #positions = new Map<StepScope | undefined, Positions>();
@@ -251,8 +246,6 @@ export class Children {
       return child;
     } catch (error) {
       this.#arePositionsExact = false;
-      if (!this.#hasRejection) void this.#tryAppendMarker(REJECTED_CHILD_MARKER);
-      this.#hasRejection = true;
       throw error;
     } finally {
       this.#submitting.delete(submission);
@@ -274,28 +267,30 @@ export class Children {
     const lookup = this.#lookUp(call);
     this.#lookups.add(lookup);
     const found = await lookup.finally(() => this.#lookups.delete(lookup));
-    if (found === undefined) return this.#diverge(call, SHIFTED);
     if (typeof found !== "number") return found;
     const twin = this.#mayBeRenamed(call) ? await this.#claimTwin(call) : undefined;
-    if (twin === "ambiguous") return this.#diverge(call, RENAMED);
+    if (twin === "ambiguous") {
+      this.#run.diverge(new ReplayDivergedError(`ctx.submit("${call.request.type}") ${RENAMED}`));
+      return abandonedResult(call);
+    }
     if (this.#run.isAbandoned) return abandonedResult(call);
     if (twin === undefined && call.scope !== undefined) this.#reopenedWaits.add(wait);
     return twin ?? this.#submitAt(call, found, false);
   }
 
-  /** Returns the existing child, or the position for a new one, or undefined if that is ambiguous. */
-  async #lookUp(call: ChildCall): Promise<ChildTask | number | undefined> {
+  /** Returns the existing child, or the position for a new one. */
+  async #lookUp(call: ChildCall): Promise<ChildTask | number> {
     const { type, child } = call.request;
     const matching = this.#matchingFor(call);
     const [existing] =
       matching === undefined && this.#mayBeRenamed(call)
         ? await this.#mesh.existing(type, [child])
         : [];
-    const placement: Placement<ChildCall> | undefined = matching
+    const placement: Placement<ChildCall> = matching
       ? await matching.place(call)
       : { position: call.position, exists: Boolean(existing) };
-    if (placement?.position !== call.position) this.#arePositionsExact = false;
-    if (placement?.exists !== true) return placement?.position;
+    if (placement.position !== call.position) this.#arePositionsExact = false;
+    if (!placement.exists) return placement.position;
     if (placement.isAssumed === true) this.#run.log.addNotice("child-changed", type);
     if (placement.displaced !== undefined) {
       await this.#submitAt(placement.displaced.call, placement.displaced.position, false);
@@ -396,23 +391,14 @@ export class Children {
     const byType = this.#matchings.get(scope) ?? new Map<string, ChildMatching<ChildCall>>();
     const matching =
       byType.get(type) ??
-      new ChildMatching<ChildCall>(
-        type,
-        position,
-        (positions) =>
-          this.#mesh.existing(
-            type,
-            positions.map((childPosition) => identityOf(scope, childPosition)),
-          ),
-        scope === undefined ? this.#run : undefined,
+      new ChildMatching<ChildCall>(type, position, (positions) =>
+        this.#mesh.existing(
+          type,
+          positions.map((childPosition) => identityOf(scope, childPosition)),
+        ),
       );
     this.#matchings.set(scope, byType.set(type, matching));
     return matching;
-  }
-
-  #diverge(call: ChildCall, reason: string): Promise<never> {
-    this.#run.diverge(new ReplayDivergedError(`ctx.submit("${call.request.type}") ${reason}`));
-    return abandonedResult(call);
   }
 
   /** Whether the wait has finished without covering the child. */

@@ -306,7 +306,7 @@ export class ChildRecord {
 
   /** @param position that of an earlier child which no call has claimed */
   #unmatchedError(request: ChildRequest, position: number | undefined): Error {
-    const explained = this.#inference?.explainUnmatched(request.type, position);
+    const explained = this.#inference?.kept.unmatchedError(request.type, position);
     if (explained !== undefined) return explained;
     return new ReplayDivergedError(
       `a child of type "${request.type}" has new data, while an earlier child of that type has not been submitted again, ` +

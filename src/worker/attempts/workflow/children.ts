@@ -8,7 +8,6 @@ import {
   type FinishedChildren,
   type TaskResult,
 } from "../handler.js";
-import type { Inference } from "../inference/inference.js";
 import type { MeshRequests } from "../mesh-requests.js";
 import type { RunState } from "../replay/run-state.js";
 import {
@@ -37,16 +36,9 @@ export class WorkflowChildren {
   readonly #mesh: MeshRequests;
   readonly #run: RunState;
   readonly #record: ChildRecord;
-  readonly #inference: Inference | undefined;
   #waitCount = 0;
 
-  constructor(
-    mesh: MeshRequests,
-    run: RunState,
-    record: ChildRecord,
-    inference: Inference | undefined,
-  ) {
-    this.#inference = inference;
+  constructor(mesh: MeshRequests, run: RunState, record: ChildRecord) {
     this.#mesh = mesh;
     this.#run = run;
     this.#record = record;
@@ -60,10 +52,8 @@ export class WorkflowChildren {
     const [run, record] = [this.#run, this.#record];
     const number = (this.#waitCount += 1);
     const poll = { snoozeMs: POLL.minMs };
-    const valueOf = (checkpoint: Checkpoint, before: number): FinishedChildren => {
-      this.#inference?.onChildren(number, checkpoint.completed);
-      return finishedChildren(checkpoint, () => this.#results(descendants, checkpoint, before));
-    };
+    const valueOf = (checkpoint: Checkpoint, before: number): FinishedChildren =>
+      finishedChildren(checkpoint, () => this.#results(descendants, checkpoint, before));
     return async () => {
       await unobserved.allSettled(record.submitting);
       if (run.isInterrupted) return undefined;

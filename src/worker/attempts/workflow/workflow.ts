@@ -185,7 +185,7 @@ export class Workflow {
       return undefined;
     }
     const position = effect && this.children.positionOf(effect.slot);
-    if (effect && this.inference?.confirmChild(effect.name, effect.dataJson, position) === false)
+    if (effect && this.inference?.kept.checkChild(effect.name, effect.dataJson, position))
       return never();
     const settled = this.inference?.admitRequest(isNew);
     const admit = (): Promise<never> | undefined =>
