@@ -236,8 +236,11 @@ export class HandlerCalls {
 
   async #resumeChild(parent: RequestingTask, id: string, signal: AbortSignal): Promise<void> {
     const calls = this.#childCalls(parent, signal);
-    if ((await calls.get(id))?.status !== TaskStatus.CANCELLED) return;
-    const retry = (): Promise<unknown> => this.#mesh.retry({ id, dependents: true });
+    const { status, error } = (await calls.get(id)) ?? {};
+    if (status !== TaskStatus.CANCELLED && status !== TaskStatus.DEAD) return;
+    const failed = error?.name === "UnstorableResultError";
+    const request = { id, dependents: true, failed, parentFence: parent.fence };
+    const retry = (): Promise<unknown> => this.#mesh.retry(request);
     await withRetries(signal, NO_LIMIT, retry).catch(ignoring("not_retryable"));
   }
 

@@ -215,7 +215,7 @@ export function kindOf(name: string): string {
 }
 
 /** Unlike the kind, it omits an ID that starts with a letter, as in `send-ada`. */
-export function firstWordOf(name: string): string {
+function firstWordOf(name: string): string {
   return kindOf(name).split(/[ _-]/, 1).join();
 }
 
