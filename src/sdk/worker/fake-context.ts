@@ -1,4 +1,5 @@
 // Runs a handler in a unit test, without a mesh.
+import { randomUUID } from "node:crypto";
 import { Readable } from "node:stream";
 import type { ChildOptions } from "../../contract/task-types/index.js";
 import {
@@ -107,7 +108,12 @@ export function fakeContext({
       void lines.push({ level, message, fields });
   const store = new MemorySteps(stored.steps ?? {}, stored.events ?? {}, controller.signal);
   const fakeChildren = new FakeChildren(children, descendants);
-  const task = { ...FAKE_TASK, maxAttempts, isLastAttempt: attempt >= maxAttempts };
+  const task = {
+    ...FAKE_TASK,
+    keyId: randomUUID(),
+    maxAttempts,
+    isLastAttempt: attempt >= maxAttempts,
+  };
   const runs = new SimulatedRuns(store, task, () => fakeChildren.beginRun());
   const prepare = (type: string, data: unknown, options: ChildOptions): PrepareChild =>
     fakeChildren.prepare(runs.steps, { type, data: jsonRoundTrip(data), options });

@@ -26,8 +26,9 @@ export async function stopChild(
   { id, sparesRunning }: StopRequest,
 ): Promise<ChildState & { readonly type: string }> {
   let child = await calls.get(id);
-  // It was never submitted, or its unique key has matched the task of someone else.
-  if (child?.parent !== parentId) return { type: "", state: "cancelled" };
+  if (child === undefined) return { type: "", state: "missing" };
+  // Its unique key has matched the child of another task.
+  if (child.parent !== parentId) return { type: "", state: "cancelled" };
   const { type } = child;
   if (sparesRunning && child.status === TaskStatus.RUNNING && !child.hasUndos && !child.rollback)
     return { type, state: "spared" };
@@ -39,11 +40,32 @@ export async function stopChild(
   if (child.status === TaskStatus.COMPLETED)
     return { type, state: "completed", resultJson: child.result ?? "null" };
   if (child.status === TaskStatus.DEAD && child.rollback?.state !== "failed")
-    return { type, state: "dead", error: child.error ? ERROR.value(child.error) : null };
+    return { type, ...(await deathOf(calls, child)) };
   const own = await stateOf(calls, child);
   // A rollback stops its own children.
   const isAlone = child.rollback !== undefined || child.children === undefined;
   return { type, ...(isAlone ? own : await stopDescendants(calls, id, own)) };
+}
+
+async function deathOf(
+  calls: ChildCalls,
+  { id, error, rollback, history }: Task,
+): Promise<ChildState> {
+  const { steps, failures, nextCursor } = await calls.steps(id);
+  const isForward = ({ name }: { name: string }): boolean => !name.startsWith("undo:");
+  const committed = steps.filter((step) => step.kind === StepKind.RUN && isForward(step));
+  const failedAtMs = failures.findLast(isForward)?.finishedAtMs ?? Infinity;
+  const outcome = history.at(-1)?.outcome ?? AttemptOutcome.FAILED;
+  const wasRunning = outcome !== AttemptOutcome.FAILED && outcome !== AttemptOutcome.SUSPENDED;
+  return {
+    state: "dead",
+    error: error ? ERROR.value(error) : null,
+    hasEffects: rollback === undefined && (committed.length > 0 || wasRunning),
+    canContinue:
+      !nextCursor &&
+      error?.name !== "ReplayDivergedError" &&
+      committed.every(({ finishedAtMs = 0 }) => finishedAtMs <= failedAtMs),
+  };
 }
 
 async function stopDescendants(

@@ -24,7 +24,7 @@ export type MeshRequest =
   /** Requests the current state of some children. The response is one page. */
   | { readonly kind: "outcomes"; readonly ids: readonly string[] }
   | StopRequest
-  /** Retries a child that a rollback has cancelled, unless that has already happened. */
+  /** Retries a child that a rollback has left dead or cancelled, unless that has already happened. */
   | { readonly kind: "resume"; readonly id: string }
   | RelatedRequest
   | { readonly kind: "childCounts"; readonly relation: DescendantRelation }
@@ -47,11 +47,18 @@ export interface StopRequest {
 }
 
 export type ChildState =
-  | { readonly state: "spared" | "rolling-back" | "open-descendants" | "forbidden" }
+  | { readonly state: "spared" | "rolling-back" | "open-descendants" | "forbidden" | "missing" }
   /** It is cancelled: in the middle of a run, after work that nothing has undone, or without a remaining effect. */
   | { readonly state: "interrupted" | "started" | "cancelled" }
   | { readonly state: "completed"; readonly resultJson: string }
-  | { readonly state: "dead"; readonly error: TaskResult["error"] }
+  | {
+      readonly state: "dead";
+      readonly error: TaskResult["error"];
+      /** It has committed steps that nothing has undone, or died in the middle of a run. */
+      readonly hasEffects: boolean;
+      /** No step has followed its last error, so a retry cannot pass a hand-written compensation. */
+      readonly canContinue: boolean;
+    }
   | { readonly state: "rollback-failed"; readonly failedId: string };
 
 export type StoppedChild = ChildState & Pick<TaskResult, "id" | "type">;

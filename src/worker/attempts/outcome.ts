@@ -61,7 +61,9 @@ export function resultOf(value: unknown, maxResultBytes: number): ReturnedResult
       );
     json = stringifyField("result", value === undefined ? null : value);
   } catch (error) {
-    return unusableResultFailure(`the handler's result is not JSON: ${describeThrown(error)}`);
+    // V8 draws the whole path of a cycle, over several lines.
+    const reason = describeThrown(error).replace(/\n\s+-->.*\n\s+---/s, ":");
+    return unusableResultFailure(`the handler's result is not JSON: ${reason}`);
   }
   if (json === undefined)
     return unusableResultFailure(`the handler's result is not JSON: a ${typeof value}`);

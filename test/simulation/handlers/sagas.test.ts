@@ -217,6 +217,52 @@ describe("a rollback during an invoke", () => {
     expect([task.children.size, label.mock.calls.length]).toEqual([1, 1]);
   });
 
+  test.for([false, true])(
+    "lets a retry keep the keys of a dead child (compensated: %s)",
+    async (compensates) => {
+      let losses = 3;
+      const { task, provider, undo } = saga((ctx, charge) =>
+        charge().then(() => ctx.invoke("ship")),
+      );
+      const ship = ({ idempotencyKey }: StepContext) => {
+        if (!compensates || losses === 0) provider.perform("ship", idempotencyKey);
+        if (losses-- > 0) throw new Error("connection reset");
+      };
+      task.createChild = () =>
+        workflowTask(async (ctx) => {
+          const box = await ctx.step(
+            "pack",
+            (step) => provider.perform("pack", step.idempotencyKey),
+            {},
+          );
+          await ctx.step("ship", ship, {}).catch(async (error: unknown) => {
+            if (compensates) await ctx.step("unpack", (step) => undo(box, step), {});
+            throw error;
+          });
+        }, task);
+      await task.finish();
+
+      expect(task.notices).toEqual(["unstopped-child:ship"]);
+      expect(await task.retry()).toMatchObject(COMPLETED);
+      expect([...provider.active.values()].sort()).toEqual(["charge", "pack", "ship"]);
+    },
+  );
+
+  test.for(["its result cannot be stored", "this worker's token"])(
+    "reports a child with a problem: %s",
+    async (problem) => {
+      const { task, provider } = saga((ctx, charge) =>
+        charge().then(() => ctx.invoke("ship", 1, { undo: String })),
+      );
+      task.rejectWrite = ({ name }) => (name.startsWith("child:") ? "too_many_items" : undefined);
+      // A scoped token does not see the child.
+      if (problem.includes("token")) task.children.has = () => false;
+
+      expect(await task.finish()).toMatchObject(deadWith(problem));
+      expect(provider.ledger).toEqual(["charge", "undo charge"]);
+    },
+  );
+
   test("leaves a submitted child alone", async () => {
     const { task } = saga((ctx, charge) =>
       charge()

@@ -418,7 +418,9 @@ export class SimulatedTask {
     }
     if (request.kind === "resume") {
       const child = this.childTasks.get(request.id);
-      if (child && this.#statusOf(request.id) === "cancelled") child.#revive(false);
+      const { status, error } = this.#outcomeOf(request.id);
+      if (child && ["cancelled", "dead"].includes(status))
+        child.#revive((error as Error | null)?.name === "UnstorableResultError");
       if (child) child.#assign();
       this.#cancelledChildren.delete(request.id);
       return { kind: "submitted", id: request.id };
@@ -533,10 +535,13 @@ export class SimulatedTask {
     },
     descendants: () => Promise.reject(new Error("simulated children have no descendants")),
     steps: (id) => {
-      const steps = this.childTasks
-        .get(id)
-        ?.records.filter(({ name }) => !/^taskmesh:(?!failed:)/.test(name));
-      return Promise.resolve({ steps, failures: [] } as never);
+      const records = (this.childTasks.get(id)?.records ?? []).map((one) => ({
+        ...one,
+        finishedAtMs: one.atMs,
+      }));
+      const steps = records.filter(({ name }) => !name.startsWith("taskmesh:"));
+      const failures = records.filter(({ name }) => name.startsWith("taskmesh:failed:"));
+      return Promise.resolve({ steps, failures } as never);
     },
   };
 

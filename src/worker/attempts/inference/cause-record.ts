@@ -71,6 +71,10 @@ export class CauseRecord {
     this.isActive = this.#entries.size > 0;
   }
 
+  get hasRepeats(): boolean {
+    return [...this.#counts.values()].some((count) => count > 1);
+  }
+
   get isFull(): boolean {
     return this.#run.log.count > MAX_RECORDS || this.#entries.size > MAX_ENTRIES;
   }

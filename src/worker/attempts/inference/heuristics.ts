@@ -36,7 +36,7 @@ export function createInference(
   // Steps that run again must keep their places among shared names.
   const isStrict =
     log.findMarker(STRICT_MARKER) !== undefined ||
-    (log.lastPositionOf("rolled-back:") >= 0 && record.isActive) ||
+    (log.lastPositionOf("rolled-back:") >= 0 && record.hasRepeats) ||
     (log.lastPositionOf("rerun:") >= 0 && record.hasSharedNames());
   run.beforeAppend.push(() => record.write());
   const [blame, kept] = [new Blame(), new KeptResults(run)];

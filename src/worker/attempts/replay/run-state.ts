@@ -72,6 +72,8 @@ export interface RunOptions {
   readonly steps?: readonly StoredStep[];
   readonly task: StepDefaults & {
     readonly id: string;
+    /** Replaces the ID in idempotency keys, because all tasks of unit tests have the same one. */
+    readonly keyId?: string;
     readonly type: string;
     readonly isLastAttempt: boolean;
     readonly dataLength?: number;
@@ -165,7 +167,7 @@ export class RunState implements ThreadRun {
     this.errors = this.failures = new StepFailures(this.log, this.calls, this.turns);
     this.functions = new StepFunctions(
       () => store.signal,
-      (step) => idempotencyKeyOf(options.task.id, this.log, step),
+      (step) => idempotencyKeyOf(options.task.keyId ?? options.task.id, this.log, step),
       options.hasOrderedKey === true,
       options.onStepError,
     );

@@ -158,9 +158,7 @@ export function serializeResult(name: string, value: unknown): string {
   if (value === undefined) return "";
   const result = resultOf(value, MAX_VALUE_BYTES);
   if (result.kind === "result") return result.json;
-  const reason = result.failure.error?.message
-    .replace("the handler's", "its")
-    .replaceAll(/\s+/g, " ");
+  const reason = result.failure.error?.message.replace("the handler's", "its");
   throw new NonRetryableError(`step "${name}" cannot be stored: ${reason}`);
 }
 

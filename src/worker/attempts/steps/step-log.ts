@@ -37,6 +37,8 @@ export class StepLog {
   isLoading = false;
   /** Whether this run has stored a step or started a wait of the handler. */
   hasProgressed = false;
+  /** Whether it has stored any record. */
+  hasCommitted = false;
   /** The characters in the values that this run has read and written. */
   length = 0;
   readonly #store: StepStore;
@@ -153,6 +155,7 @@ export class StepLog {
     }
     const result = (await this.#lastBatch)[index];
     if (result?.status === "rejected") throw result.reason;
+    this.hasCommitted = true;
     this.hasProgressed ||= !step.name.startsWith(RESERVED_STEP_PREFIX);
     this.length += step.value.length;
     return position;

@@ -24,7 +24,7 @@ import { contains } from "./retry-gaps.js";
 import {
   cancelledStepOf,
   findUndone,
-  isReplacedChild,
+  fateOfFailure,
   undoneAt,
   type UndoneResult,
 } from "./undo-record.js";
@@ -238,6 +238,7 @@ export class ChildRecord {
       const isInvoked = call.onInvoking !== undefined;
       try {
         ({ id } = await store.submit({ ...request, waitsOutOutage: true, isInvoked }));
+        if (undoneAt(this.#run.log, cancelledStepOf(id)) >= 0) await store.resumeChild(id);
       } catch (error) {
         if (!(error instanceof AttemptAborted) || this.#run.options.store.signal.aborted)
           throw error;
@@ -245,7 +246,6 @@ export class ChildRecord {
         this.#run.diverge(error);
         return never();
       }
-      if (undoneAt(this.#run.log, cancelledStepOf(id)) >= 0) await store.resumeChild(id);
       this.#run.log.hasProgressed = true;
       this.#add(steps, { slot, id });
     }
@@ -316,13 +316,14 @@ export class ChildRecord {
 
   #isReplaced(type: string, slot: string): boolean {
     const id = this.#entries.get(slot)?.id;
-    return id !== undefined && isReplacedChild(this.#run.log, type, id);
+    return id !== undefined && fateOfFailure(this.#run.log, type, id) === "replaced";
   }
 
   /** Whether an earlier rollback has undone or cancelled the slot's child. The call then counts as new. */
   #isReverted(type: string, slot: string): boolean {
     const { log } = this.#run;
     const id = this.#entries.get(slot)?.id ?? this.#invoked.get(slot)?.at(-1) ?? "";
+    if (fateOfFailure(log, type, id) === "kept") return false;
     const from = this.#recordedAt.get(slot) ?? Infinity;
     const to = log.isRollingBack ? log.lastPositionOf("rollback:") : Infinity;
     return [childStepOf(type, id), cancelledStepOf(id)].some((step) =>

@@ -16,6 +16,7 @@ import {
   announcementsIn,
   announceTry,
   cancelledStepOf,
+  fateOfFailure,
   isAccepted,
   type Problem,
   undoneAt,
@@ -36,7 +37,11 @@ export class InvokedChildren {
   readonly #announced: Set<string>;
   #hasUndos: boolean;
 
-  constructor(run: RunState, errors: FinalErrors) {
+  constructor(
+    run: RunState,
+    errors: FinalErrors,
+    readonly wasSubmitted: (id: string) => boolean,
+  ) {
     this.#run = run;
     this.#errors = errors;
     this.#announced = new Set(announcementsIn(run.log).keys());
@@ -97,7 +102,7 @@ export class InvokedChildren {
     const has = (state: string): boolean => children.some((child) => child.state === state);
     const snoozeMs = Object.entries(POLL_MS).find(([state]) => has(state))?.[1];
     // The replay needs the stored outcomes in its log, so it takes a new run.
-    if (snoozeMs === undefined) return log.hasAppended ? {} : problems.flat();
+    if (snoozeMs === undefined) return log.hasCommitted ? {} : problems.flat();
     if (has("spared") && graceStatus === undefined)
       await log.append({ ...grace, value: "", durationMs: UNDOABLE_GRACE_MS });
     const events = children
@@ -115,15 +120,25 @@ export class InvokedChildren {
       await log.appendMarker(undoneMarkerOf({ name, fence }));
       return [];
     };
+    const markStopped = (): Promise<Problem[]> =>
+      log.appendMarker(undoneMarkerOf({ name: cancelledStepOf(id), fence })).then(() => []);
     if (undoneAt(log, name) >= 0) return [];
+    const hasFailure = (fateOfFailure(log, type, id) ?? "restarted") !== "restarted";
     switch (child.state) {
       case "spared":
       case "rolling-back":
       case "open-descendants":
         return [];
       case "rollback-failed":
-        return [{ text: `the rollback of child ${child.failedId} failed, so retry it first` }];
+        return [
+          {
+            text: `the rollback of child ${child.failedId} failed, so first run "taskmesh retry ${child.failedId}"`,
+          },
+        ];
+      case "missing":
       case "forbidden":
+        // The mesh retains a child, so only a scoped token can miss one that was submitted.
+        if (child.state === "missing" && !this.wasSubmitted(id)) return markStopped();
         return reportUnknown(
           "cannot be cancelled with this worker's token, so stop and reverse it",
         );
@@ -137,22 +152,24 @@ export class InvokedChildren {
           return reportUnknown("has completed, but its result cannot be stored, so reverse it");
         }
       case "dead":
-        if (errors.hasFinal(name)) await errors.storeEnded(name);
+        if (hasFailure) await errors.storeEnded(name);
         else {
           const error = new ChildFailedError({ ...child, status: "dead" });
           await errors.storeEnded(name, error);
           if (hasLostResult(error)) await storeUnstored(this.#run, name, error);
         }
-        return [];
+        if (child.hasEffects) log.addNotice("unstopped-child", type);
+        return child.canContinue && fateOfFailure(log, type, id) !== "replaced"
+          ? markStopped()
+          : [];
       case "interrupted":
       case "started":
       case "cancelled":
-        if (errors.hasFinal(name)) return [];
+        if (hasFailure) return [];
         if (child.state === "interrupted" && hasUndo)
           return reportUnknown("was interrupted, so check it, and reverse any effect");
         if (child.state !== "cancelled") log.addNotice("unstopped-child", type);
-        await log.appendMarker(undoneMarkerOf({ name: cancelledStepOf(id), fence }));
-        return [];
+        return markStopped();
     }
   }
 }

@@ -205,10 +205,13 @@ export class Rollback {
     if (run.suspender.isEnding) return never();
     for (const id of problems.flatMap(({ unknown = [] }) => unknown))
       if (!run.log.findMarker(`reported:${id}`)) await run.log.appendMarker(`reported:${id}`);
+    const caveat = problems.some(({ unknown }) => unknown)
+      ? "confirm that you have reversed it, and "
+      : "";
     const omitted = problems.splice(MAX_NAMED_PROBLEMS).length;
     throw new UndoFailedError(
       `${problems.map(({ text }) => text).join("; ")}${omitted > 0 ? `; and ${omitted} more` : ""}. ` +
-        `To continue the rollback, run: taskmesh retry ${run.options.task.id}`,
+        `To ${caveat}continue the rollback, run: taskmesh retry ${run.options.task.id}`,
     );
   }
 

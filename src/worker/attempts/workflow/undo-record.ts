@@ -86,7 +86,7 @@ export function undoneMarkerOf({ name, fence }: Pick<StoredStep, "name" | "fence
   return `undone:${tryIdOf(name, fence)}`;
 }
 
-/** Stands for a child in the `undone:` marker which shows that a rollback has cancelled it. */
+/** Stands for a child in the `undone:` marker which lets a retry after a rollback continue it. */
 export function cancelledStepOf(id: string): string {
   return `cancelled:${id}`;
 }
@@ -132,14 +132,21 @@ export function generationsOf(
 }
 
 /**
- * Whether the task has rolled back after the failure of this invoked child. A new child then replaces it, because its
- * data may refer to what was undone, and it must not start before those steps have run again.
+ * What becomes of an invoked child's failure, if it has one. After a rollback, the child must not start before the undone
+ * steps have run again, so the handler restarts or replaces it.
  */
-export function isReplacedChild(log: StepLog, type: string, id: string): boolean {
+export function fateOfFailure(
+  log: StepLog,
+  type: string,
+  id: string,
+): "kept" | "restarted" | "replaced" | undefined {
   const [name, end] = [childStepOf(type, id), log.lastPositionOf("rolled-back:")];
-  if (end < 0 || log.find(StepKind.RUN, name) !== undefined) return false;
-  let count = 1;
+  let count = 0;
   while (log.findMarker(`failed:${tryIdOf(name, count + 1)}`) !== undefined) count += 1;
+  if (count === 0 || log.find(StepKind.RUN, name) !== undefined) return undefined;
   const tryId = tryIdOf(name, count);
-  return isRetried(log, tryId) && (log.findMarker(`ended:${tryId}`)?.position ?? end) < end;
+  const endedAt = log.findMarker(`ended:${tryId}`)?.position ?? end;
+  if (!isRetried(log, tryId) || endedAt >= end) return "kept";
+  const failedAt = log.findMarker(`failed:${tryId}`)?.position ?? 0;
+  return undoneAt(log, cancelledStepOf(id)) > failedAt ? "restarted" : "replaced";
 }

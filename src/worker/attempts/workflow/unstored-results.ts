@@ -32,8 +32,9 @@ export function unstoredIn(log: StepLog): (Unstored & { readonly id: string })[]
 }
 
 export function unstorableError({ options }: RunState, reason: string): Error {
+  // A child's error has the same advice.
   return new UnstorableResultError(
-    `${reason}. The step has taken effect. Make it return only the data that you need. ` +
-      `To run it again, run: taskmesh retry ${options.task.id} --failed`,
+    `${reason.replace(/\. The step has taken effect.*/s, "")}. The step has taken effect. Make it return only the data that you need. ` +
+      `If it has an undo, reverse it yourself, because it gets a new key. To run it again, run: taskmesh retry ${options.task.id} --failed`,
   );
 }
