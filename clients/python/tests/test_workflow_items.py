@@ -431,18 +431,70 @@ def test_a_retry_neither_stops_nor_repeats_distinct_names(broken: str) -> None:
     assert (list(calls.values()), context.notices) == ([1] * 6, [])
 
 
-def test_a_distinct_name_can_move_to_another_worker_of_a_pool() -> None:
+@pytest.mark.parametrize("is_literal", [False, True])
+def test_a_distinct_name_can_move_to_another_worker_of_a_pool(is_literal: bool) -> None:
     async def report() -> None:
         ctx, regions = current_task(), ["north", "south"]
 
         async def work(worker: int) -> None:
             while regions:
                 region = regions.pop()
-                item = {"region": region}
-                await ctx.astep(f"load:{region}", lambda *_: None, worker, item)
+                name = region if is_literal else f"load:{region}"
+                item = region if is_literal else {"region": region}
+                await ctx.astep(name, lambda *_: None, worker, item)
 
         await asyncio.gather(*map(work, (1, 2) if ctx.fence == 1 else (2, 1)))
         await ctx.asleep("replay", 60)
 
     (context := FakeContext()).run(App().workflow(report))
     assert len(context.steps) == 2
+
+
+@pytest.mark.parametrize("kinds", ["xxx", "xyx"])
+@pytest.mark.parametrize("is_in_helper", [False, True])
+def test_a_pool_can_share_a_computed_name(kinds: str, is_in_helper: bool) -> None:
+    loads = []
+
+    def load(item: str) -> str:
+        loads.append(item)
+        return item
+
+    async def report() -> None:
+        ctx, queue = current_task(), asyncio.Queue[str]()
+        for item in "ab"[: len(set(kinds))] if ctx.fence == 1 else "abc":
+            queue.put_nowait(item)
+
+        async def drain() -> None:
+            while not queue.empty():
+                item = queue.get_nowait()
+                if ctx.fence > 1 and item == "a":
+                    await asyncio.sleep(0.01)  # A new item overtakes it.
+                assert await ctx.astep(f"load-{kinds[ITEMS.index(item)]}", load, item) == item
+
+        async def work() -> None:
+            await drain()
+
+        await asyncio.gather(*(work() if is_in_helper else drain() for _ in range(2)))
+        await ctx.asleep("replay", 60)
+
+    FakeContext().run(App().workflow(report))
+    assert sorted(loads) == list("abc")
+
+
+@pytest.mark.parametrize("items", ["ab", "abc"])
+@pytest.mark.parametrize("has_two_loops", [False, True])
+def test_a_retried_item_can_share_a_computed_name(items: str, has_two_loops: bool) -> None:
+    async def mail(service: Hidden) -> None:
+        loaded, kinds = [], {"a": "mail", "b": "mail", "c": "text"}
+        for item in items:
+            with suppress(NonRetryableError):
+                await service.step(f"load:{item}", item, item)
+                loaded.append(item)
+                if not has_two_loops:
+                    await service.step(f"send-{kinds[item]}", f"sent {item}", kinds[item], item)
+        for item in loaded if has_two_loops else ():
+            await service.step(f"send-{kinds[item]}", f"sent {item}", item)
+        if len(loaded) < len(items):
+            raise NonRetryableError("some have failed")
+
+    assert Hidden("a").run(mail, "a") == Hidden("").run(mail, "")

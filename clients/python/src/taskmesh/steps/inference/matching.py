@@ -11,7 +11,7 @@ import re
 import sys
 import traceback
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Reversible
 from functools import cached_property
 from itertools import islice
 from types import CodeType
@@ -32,8 +32,8 @@ Key = tuple[str, ...]
 class RecordedName:
     """The calls of one name in one scope. Hold the run's lock."""
 
-    def __init__(self, callers: Actors, is_rerun: bool) -> None:
-        self._callers, self._is_rerun = callers, is_rerun
+    def __init__(self, callers: Actors, is_rerun: bool, varying_shapes: set[str]) -> None:
+        self._callers, self._is_rerun, self._varying_shapes = callers, is_rerun, varying_shapes
         self.calls: dict[int, Identity] = {}
         self.is_shared = False
         #: The lowest number that may be free, and the same among those without an identity.
@@ -156,8 +156,11 @@ class RecordedName:
         """
         differs = recorded.shape == call.shape and recorded.ids != call.ids
         if caller.is_pooled:
-            is_same = recorded.cause == call.cause or _has_item(call, caller) or _names_an_id(call)
-            return (differs or not is_same) and is_constant(call.name, caller)
+            if differs:
+                return not self._names_its_item(recorded, call, caller)
+            is_same = recorded.cause == call.cause or _has_item(call, caller)
+            is_same = is_same or names_an_id(call.name, call.ids)
+            return not is_same and is_constant(call.name, caller)
         if not self.is_foreign(recorded, caller):
             return differs and self._is_added_item(call, caller)
         owner, code = self._callers.by_path.get(recorded.path), caller.owner.code
@@ -168,6 +171,14 @@ class RecordedName:
             return differs or is_sibling
         has_own_item = not set(caller.owner.ids).isdisjoint(call.ids.split())
         return is_sibling and ((differs and has_own_item) or _follows_sibling(recorded, call))
+
+    def _names_its_item(self, recorded: Identity, call: Identity, caller: Actor) -> bool:
+        """Whether a pool's name is distinct, although the arguments of its call have changed."""
+        varies, has_id = call.shape in self._varying_shapes, names_an_id(call.name, call.ids)
+        if is_constant(call.name, caller):
+            return varies and has_id and digest(call.name) not in _fixed_ids(caller)
+        added = set(call.ids.split()).difference(recorded.ids.split())
+        return has_id or (varies and added.issubset(caller.owner.ids))
 
     def _is_added_item(self, call: Identity, caller: Actor) -> bool:
         """Whether the other steps of its `gather` show that recorded calls keep their IDs."""
@@ -237,6 +248,14 @@ class RecordedName:
         return islice(self._index.get(key, ()), MAX_CANDIDATES)
 
 
+def varying_shapes(recorded: Reversible[Identity]) -> set[str]:
+    """Those of the steps with which parallel callers have started, each under another name."""
+    firsts = {one.path: one for one in reversed(recorded)}.values()
+    counts = Counter((one.cause, one.shape) for one in firsts)
+    repeated = {one.shape for one in firsts if one.number > 1}
+    return {shape for (_, shape), count in counts.items() if count > 1} - repeated
+
+
 def _keys_of(call: Identity) -> list[Key]:
     return [
         ("any",),
@@ -270,17 +289,20 @@ def _has_literal(code: CodeType | None, name: str) -> bool:
     return any(one == name or (isinstance(one, tuple) and name in one) for one in constants)
 
 
-def _names_an_id(call: Identity) -> bool:
+def names_an_id(name: str, ids: str) -> bool:
     """Whether the name starts or ends with one of the call's IDs, as `load-17` does."""
-    name, cuts = call.name, [one.start() for one in re.finditer(r"[\W_]", call.name)]
+    cuts = [one.start() for one in re.finditer(r"[\W_]", name)]
     parts = [name, *(name[:at] for at in cuts), *(name[at + 1 :] for at in cuts)]
-    return not set(call.ids.split()).isdisjoint(map(digest, parts))
+    return not set(ids.split()).isdisjoint(map(digest, parts))
 
 
 def _has_item(call: Identity, caller: Actor) -> bool:
     """Whether a pool's call has an ID that may differ between its items."""
-    fixed = {*map(digest, _constants(caller)), *caller.owner.ids}
-    return not fixed.issuperset(call.ids.split())
+    return not _fixed_ids(caller).issuperset(call.ids.split())
+
+
+def _fixed_ids(caller: Actor) -> set[str]:
+    return {*map(digest, _constants(caller)), *caller.owner.ids}
 
 
 def is_constant(name: str, caller: Actor) -> bool:

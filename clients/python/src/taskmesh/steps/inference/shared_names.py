@@ -19,8 +19,9 @@ from ..workflow.notices import add_notice
 from .actors import Actor, Actors
 from .fingerprints import describe
 from .identities import Identities, Identity
-from .matching import RecordedName
+from .matching import RecordedName, varying_shapes
 from .reruns import Reruns
+from .worker_loops import reads_queue
 
 #: How long an unknown job waits for the handler to start the recorded ones.
 JOB_START_SECONDS = 0.25
@@ -43,9 +44,9 @@ class SharedNames(Names):
         self._run, self._replay, self._identities = run, replay, identities
         self._log, self._reruns = log, reruns
         self._delayed: set[object] = set()
-        self._names: defaultdict[tuple[int, str], RecordedName]
-        self._names = defaultdict(partial(RecordedName, self.callers, log.last_rerun >= 0))
         recorded = identities.by_step.get(step, {}).values()
+        create = partial(RecordedName, self.callers, log.last_rerun >= 0, varying_shapes(recorded))
+        self._names = defaultdict[tuple[int, str], RecordedName](create)
         #: The recorded calls that it has yet to make, each with its index.
         self._unclaimed = {one: index for index, one in enumerate(recorded)}
         self._has_identities = bool(recorded)
@@ -60,6 +61,8 @@ class SharedNames(Names):
             name, passed = self._reruns.rename(kind, name, function, is_shared)
             self._used.update((kind, one) for one in passed)
         known = self._names[kind, name]
+        if caller.code and not caller.takes_any_item:
+            caller.takes_any_item = reads_queue(caller.code)
         number = known.next_number = self._free_number(kind, name)
         if number in known.calls or not self.callers.is_alone:
             known.is_shared |= known.latest is not None and not caller.follows(*known.latest)

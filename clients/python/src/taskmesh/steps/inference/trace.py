@@ -19,7 +19,7 @@ from .actors import Actor
 from .call_sites import UNKNOWN_LOOP, CallSite
 from .fingerprints import describe, fingerprint
 from .item_errors import stem_of
-from .matching import is_constant
+from .matching import is_constant, names_an_id
 
 #: Holds a decision that rests on the source, which a deploy may change.
 ALIGNED_PREFIX = f"{RESERVED_PREFIX}aligned:"
@@ -122,7 +122,7 @@ class Trace:
             self.stop(name)
         if not step and index is not None and self._item and index > self._item[1]:
             step = self._item[0]
-        if step and self._may_rename(recorded, step, function, place):
+        if step and self._may_rename(recorded, step, function, place, is_in_item=True):
             if kind == STEP_KIND_EVENT:
                 self.stop(name)
             return f"{name}@{step}"
@@ -136,7 +136,7 @@ class Trace:
             function
             and not (is_shared or is_other_item)
             and (step := self._added_by(name, function, recorded))
-            and self._may_rename(recorded, step, function, place)
+            and self._may_rename(recorded, step, function, place, is_in_item=False)
         ):
             is_in_loop = place.site.loops and place.is_sequential
             if index is not None and is_in_loop and not self._item:
@@ -155,12 +155,16 @@ class Trace:
                 self._item = None
         return name
 
-    def _may_rename(self, call: Traced | None, step: str, function: Any, place: Place) -> bool:
+    def _may_rename(
+        self, call: Traced | None, step: str, function: Any, place: Place, is_in_item: bool
+    ) -> bool:
         """A distinct name keeps its record, whatever its position and arguments are now."""
         if call is None or self._is_repeated(call) or self._is_repeated(self.failed[step]):
             return True
-        is_literal = place.loops and is_constant(call.name, place.caller)
-        if is_literal and (function is None or describe(function)[0] != call.values):
+        # The retried item itself cannot reach the distinct name of another.
+        is_shared = is_in_item or not names_an_id(call.name, call.ids)
+        is_shared = is_shared or is_constant(call.name, place.caller)
+        if place.loops and is_shared and (function is None or describe(function)[0] != call.values):
             return True
         if self._has_started(f"{call.name}@{step}"):
             return True  # An earlier release has renamed it.

@@ -5,13 +5,20 @@ from __future__ import annotations
 import asyncio
 import dis
 import queue
+import sys
+import traceback
 from collections import abc
 from functools import lru_cache
+from itertools import pairwise
 from types import CodeType
 from typing import Any
 
-TAKING_METHODS = frozenset(("get_nowait", "task_done", "pop", "popleft", "popitem"))
-ITEM_SOURCES = (asyncio.Queue, queue.Queue, queue.SimpleQueue, abc.Iterator, abc.AsyncIterator)
+from ..introspection import is_sdk_frame, module_of
+
+QUEUE_METHODS = frozenset(("get_nowait", "task_done"))
+TAKING_METHODS = QUEUE_METHODS | {"pop", "popleft", "popitem"}
+QUEUES = (asyncio.Queue, queue.Queue, queue.SimpleQueue)
+ITEM_SOURCES = (*QUEUES, abc.Iterator, abc.AsyncIterator)
 MAX_CACHED_FUNCTIONS = 1_024
 
 
@@ -21,6 +28,34 @@ def takes_items(code: CodeType | None, inputs: list[Any]) -> bool:
         return False
     has_source = any(issubclass(type(one), ITEM_SOURCES) for one in inputs)
     return has_source or not TAKING_METHODS.isdisjoint(code.co_names)
+
+
+def reads_queue(entry: CodeType) -> bool:
+    """Whether the current call comes from a loop over a queue, in `entry` or one of its helpers."""
+    for frame, _ in traceback.walk_stack(sys._getframe()):
+        if module_of(frame) in ("asyncio.events", "concurrent.futures.thread"):
+            break
+        code = frame.f_code
+        if not is_sdk_frame(frame) and has_loop(code):
+            if not QUEUE_METHODS.isdisjoint(code.co_names) or _pops_outer_variable(code):
+                return True
+            values = *frame.f_locals.values(), *map(frame.f_globals.get, code.co_names)
+            if "get" in code.co_names and any(issubclass(type(one), QUEUES) for one in values):
+                return True
+        if code is entry:
+            break
+    return False
+
+
+@lru_cache(MAX_CACHED_FUNCTIONS)
+def _pops_outer_variable(code: CodeType) -> bool:
+    """A local list, such as a stack of pages, belongs to one branch."""
+    return any(
+        method.opcode in dis.hasname
+        and method.argval in TAKING_METHODS
+        and source.argval in code.co_freevars
+        for source, method in pairwise(dis.get_instructions(code))
+    )
 
 
 @lru_cache(MAX_CACHED_FUNCTIONS)
