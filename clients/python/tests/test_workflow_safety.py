@@ -15,6 +15,7 @@ from simulation import Simulation
 
 from taskmesh import (
     App,
+    Handle,
     NonRetryableError,
     ReplayDivergedError,
     Submission,
@@ -163,11 +164,21 @@ def test_a_nested_race_keeps_its_winner() -> None:
     assert winners == [["fast"], ["fast"]]
 
 
-def test_a_rejected_child_is_logged(caplog: Any) -> None:
-    app, tasks = App(), [Submission("a"), Submission("a", options={"delay": "soon"})]
+@pytest.mark.parametrize("is_in_step", [False, True])
+@pytest.mark.parametrize("is_read", [False, True])
+def test_an_unread_rejection_fails_the_task(is_in_step: bool, is_read: bool) -> None:
+    app = App()
 
-    assert FakeContext().run(app.workflow(lambda: len(app.submit_many(tasks)))) == 2
-    assert "will not run. The first: delay" in caplog.text
+    def submit() -> int:
+        outcomes = app.submit_many([Submission("a"), Submission("a", options={"delay": "soon"})])
+        return sum(isinstance(one, Handle) for one in outcomes) if is_read else len(outcomes)
+
+    task = app.workflow(lambda: current_task().step("submit", submit) if is_in_step else submit())
+    if is_read:
+        assert FakeContext().run(task) == 1
+    else:
+        with pytest.raises(NonRetryableError, match="did not read: delay"):
+            FakeContext().run(task)
 
 
 def order(read_before: Mock, read_after: Mock) -> Any:

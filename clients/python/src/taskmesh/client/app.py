@@ -8,7 +8,6 @@ import copy
 import functools
 import inspect
 import json
-import logging
 import os
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
@@ -27,7 +26,7 @@ from types import GenericAlias
 from typing import Any, Generic, Literal, ParamSpec, TypeVar, Unpack, cast, overload
 
 from ..django_debug import protect_error_reports
-from ..errors import NonRetryableError, TaskmeshError, converting, invalid
+from ..errors import NonRetryableError, converting, invalid
 from ..gen.task_service_pb2 import WatchTasksRequest
 from ..listing import Listing
 from ..round_trip import FOR_PYTHON, encode_as
@@ -35,6 +34,7 @@ from ..soft_timeout import run_coroutine_with_limit, run_function_with_limit
 from ..steps.current_task import CurrentTask, parent_link
 from ..steps.step_options import Step
 from ..steps.workflow.policy import step_defaults
+from ..steps.workflow.rejections import tracked
 from ..task_info import Backoff, Duration, Key, Status, TaskInfo, WaitReason, seconds_of
 from ..transport.channel import Channels
 from ..transport.connection import Connection
@@ -290,7 +290,7 @@ class App:
             with group:
                 outcomes += self.connection.background.run(group.send())
         self.connection.after_submitting(one.id for one in outcomes if isinstance(one, Handle))
-        return self._log_rejections(outcomes)
+        return self._tracked(outcomes)
 
     @overload
     async def asubmit_many(
@@ -314,7 +314,7 @@ class App:
         await self.connection.aafter_submitting(
             one.id for one in outcomes if isinstance(one, Handle)
         )
-        return self._log_rejections(outcomes)
+        return self._tracked(outcomes)
 
     def handle(self, id: str) -> Handle[Any]:
         """Returns a handle for an existing task."""
@@ -481,13 +481,9 @@ class App:
             self.connection, self._client_chain, self._result_type, self._encode, self.tasks, task
         )
 
-    def _log_rejections(self, outcomes: builtins.list[Any]) -> builtins.list[Any]:
+    def _tracked(self, outcomes: builtins.list[Any]) -> builtins.list[Any]:
         link = parent_link(self.connection)
-        errors = [one for one in outcomes if isinstance(one, TaskmeshError)] if link else []
-        if link and link.writer.is_workflow and errors:
-            message = "submit_many returned %d rejections, whose tasks will not run. The first: %s"
-            logging.getLogger("taskmesh").warning(message, len(errors), errors[0])
-        return outcomes
+        return tracked(link.run, outcomes) if link and link.writer.is_workflow else outcomes
 
     def _groups(self, tasks: Iterable[Submission], atomic: bool) -> Iterator[Group]:
         outgoing = map(self._outgoing, tasks)

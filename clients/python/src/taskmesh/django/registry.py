@@ -158,7 +158,7 @@ class DjangoApp(App):
                 outcomes[index] = error
         if immediate:
             outcomes.update(zip(immediate, super().submit_many(immediate.values()), strict=True))
-        return self._log_rejections([outcomes[index] for index in range(len(outcomes))])
+        return self._tracked([outcomes[index] for index in range(len(outcomes))])
 
     async def asubmit_many(
         self, tasks: Iterable[Submission], *, atomic: bool = False

@@ -65,6 +65,8 @@ class Scope:
     is_running: Callable[[], bool] = bool
     #: For a workflow's handler: how many jobs it has given to threads.
     jobs: int = 0
+    #: For each `submit_many` of a workflow: the rejections that it has not read.
+    rejections: list[dict[int, Any]] = field(default_factory=list)
 
     @property
     def outermost(self) -> Scope:

@@ -13,6 +13,7 @@ from ..replay.branches import spawn_scope
 from ..run import Run, Scope, current_branch, step_scope
 from ..step_function import awaited
 from .names import Names
+from .rejections import require_read
 
 
 class Scopes:
@@ -75,3 +76,4 @@ class Scopes:
                 yield
         finally:
             is_open = False
+        require_read(step_scope.get() or run.scope)
