@@ -93,8 +93,13 @@ def test_a_result_that_cannot_be_restored_cannot_be_caught() -> None:
         FakeContext(steps={"charge": {}}).run(App().workflow(order))
 
 
-@pytest.mark.parametrize("has_undo", [False, True])
-def test_an_operator_ends_with_one_charge(taskmesh_mesh: TemporaryMesh, has_undo: bool) -> None:
+@pytest.mark.parametrize(
+    ("has_undo", "retry"),
+    [(False, {"failed": True}), (True, {"failed": True}), (True, {"from_step": "charge"})],
+)
+def test_an_operator_ends_with_one_charge(
+    taskmesh_mesh: TemporaryMesh, has_undo: bool, retry: Any
+) -> None:
     app, provider, results = App(), Provider(), ["paid", object()]
 
     def charge() -> Any:
@@ -111,10 +116,43 @@ def test_an_operator_ends_with_one_charge(taskmesh_mesh: TemporaryMesh, has_undo
         if has_undo:
             assert info.rollback.state == "failed" and "reverse any effect" in info.error
             provider.effects.clear()
-        handle.retry(failed=has_undo)
-        assert handle.wait(20).error.startswith("UnstorableResultError")
-        handle.retry(failed=True)
+        for _ in range(2):
+            handle.retry()
+            assert handle.wait(20).error.startswith("UnstorableResultError")
+        assert results == ["paid"]
+        handle.retry(**retry)
         assert (handle.result(20), provider.state) == ("paid", ["charge book"])
+
+
+@pytest.mark.parametrize("undo", ["", "step", "invoke"])
+@pytest.mark.parametrize("is_in_step", [False, True])
+def test_a_parent_cannot_catch_the_lost_result_of_its_child(
+    taskmesh_mesh: TemporaryMesh, is_in_step: bool, undo: str
+) -> None:
+    app, results = App(), ["paid", object(), object()]
+
+    @app.workflow
+    def charge() -> Any:
+        return current_task().step("card", results.pop) if is_in_step else results.pop()
+
+    @app.workflow
+    def order() -> Any:
+        current_task().step(Step("reserve", undo=print if undo == "step" else None), bool)
+        with suppress(Exception):
+            return charge.with_options(undo=print if undo == "invoke" else None).invoke()
+        return "invoiced"
+
+    with eager(app), pytest.raises(NonRetryableError, match="unsupported type object"):
+        order.submit()
+    with taskmesh_mesh.run(app):
+        info = (handle := order.submit()).wait(20)
+        assert info.error.startswith("UndoFailed" if undo == "invoke" else "UnstorableResult")
+        for _ in range(2):
+            handle.retry()
+            assert handle.wait(20).error.startswith("UnstorableResultError")
+        assert results == ["paid"]
+        handle.retry(failed=True)
+        assert handle.result(20) == "paid"
 
 
 def test_twenty_large_results_of_invoke_fit(taskmesh_mesh: TemporaryMesh) -> None:

@@ -11,6 +11,7 @@ from ..errors import ChildFailedError, NonRetryableError, TaskFailedError
 from ..steps.current_task import current_task, parent_link
 from ..steps.mode import Mode, block_on
 from ..steps.step_options import Step
+from ..steps.workflow.invocations import has_lost_result
 from ..steps.workflow.invoke_record import child_step
 from ..steps.workflow.local_steps import current_invoke, invoked_from
 from ..steps.workflow.skips import Placeholder
@@ -31,7 +32,7 @@ def invoke(
                 if isinstance(child, Placeholder)
                 else block_on(family.result(step, child.id, Mode.BLOCKING))
             )
-        with _locally():
+        with _locally(step):
             child = submit()
             return _with_local_undo(step, child.id, child.result())
 
@@ -50,7 +51,7 @@ async def ainvoke(
                 if isinstance(child, Placeholder)
                 else await family.result(step, child.id, Mode.ASYNC)
             )
-        with _locally():
+        with _locally(step):
             child = await submit()
             return _with_local_undo(step, child.id, await child.aresult())
 
@@ -95,12 +96,14 @@ def _with_local_undo(step: Step, id: str, result: Any) -> Any:
 
 
 @contextmanager
-def _locally() -> Iterator[None]:
+def _locally(step: Step) -> Iterator[None]:
     try:
         yield
     except TaskFailedError as failure:
         child = failure.task
         error = ChildFailedError(child.id, child.type, child.status, child.error)
         if steps := current_task()._local_steps:
+            if has_lost_result(error):
+                steps.stop_unstored(step, str(error))
             steps.final_errors.append(error)
         raise error from None

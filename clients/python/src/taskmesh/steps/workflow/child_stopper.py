@@ -13,7 +13,7 @@ from ..relatives import Relatives
 from ..run import UNDOABLE_GRACE_SECONDS, Run
 from ..step_log import RESERVED_PREFIX
 from .child_waits import FAILED, FINISHED
-from .invocations import child_suspension, outcome_of
+from .invocations import UNSTORED_ERRORS, child_suspension, has_lost_result, outcome_of
 from .invoke_record import INVOKED_PREFIX, child_step
 from .notices import add_notice
 from .tries import ENDED_PREFIX
@@ -24,7 +24,6 @@ from .workflow_steps import WorkflowSteps
 POLL_MS = 1_000
 #: After these, a handler may have taken effect although its task has no result.
 UNKNOWN_OUTCOMES = pb.ATTEMPT_OUTCOME_CANCELLED, pb.ATTEMPT_OUTCOME_LOST, pb.ATTEMPT_OUTCOME_LAPSED
-UNSTORED_ERRORS = "UnstorableResultError", "UnusableResult"
 
 
 class ChildStopper:
@@ -106,6 +105,9 @@ class ChildStopper:
             await log.flush(log.append(step, outcome))
             self.wait.snooze_ms = 0  # The replay needs the result among its stored steps.
             return []
+        if not (isinstance(outcome, str) or history.total) and has_lost_result(outcome):
+            tries.add_unstored(step, str(outcome))
+            self._undos.unstored[step] = str(outcome)
         may_have_effect = isinstance(outcome, str) or any(map(_is_outcome_unknown, tree))
         if may_have_effect and has_undo:
             return self._undos.report_unknown(step, child.id, f"child {child.id} was interrupted")

@@ -23,6 +23,7 @@ MAX_CHILD_EVENTS = 500
 MAX_SINGLE_READS = 3
 LISTING_TTL_SECONDS = 0.5
 MAX_ERROR_LENGTH = 1_000
+UNSTORED_ERRORS = "UnstorableResultError", "UnusableResult"
 
 
 class Invocations:
@@ -76,6 +77,11 @@ def outcome_of(child: Any, type: str) -> str | ChildFailedError:
     error = f"{child.error.name}: {child.error.message}"[:MAX_ERROR_LENGTH]
     status = status_of(child.status) if child.status else "gone"
     return ChildFailedError(child.id, type, status, error if child.HasField("error") else None)
+
+
+def has_lost_result(error: ChildFailedError) -> bool:
+    """Whether a child has died because its result, or that of a step, cannot be stored."""
+    return error.status == "dead" and str(error.error).partition(":")[0] in UNSTORED_ERRORS
 
 
 def limit_child_events(suspension: Suspension) -> None:

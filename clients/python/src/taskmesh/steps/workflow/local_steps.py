@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import replace
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, NoReturn
 from uuid import uuid4
 
 from ...errors import (
@@ -84,13 +84,16 @@ class LocalSteps:
         except Exception as error:
             if self.policy is None:
                 raise
-            self._unstored = UnstorableResultError(storing_problem(name, error))
-            self._problems += [str(self._unstored)] if step.undo else []
-            raise Interrupted("the attempt has failed") from None
+            self.stop_unstored(step, storing_problem(name, error))
         result = partial(step_result, step.name, text, annotation)
         if step.undo:
             self.undos.append((step, result))
         return result()
+
+    def stop_unstored(self, step: Step, cause: str) -> NoReturn:
+        self._unstored = UnstorableResultError(cause)
+        self._problems += [cause] if step.undo else []
+        raise Interrupted("the attempt has failed") from None
 
     async def _retry(self, step: Step, call: Callable[[], Any], mode: Mode) -> Any:
         for attempt in itertools.count(1):

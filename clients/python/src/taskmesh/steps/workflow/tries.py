@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from ...errors import message_of, sources_of
+from ...errors import UnstorableResultError, message_of, sources_of
 from ..inference.interface import FailedItems
 from ..replay.branches import Call
 from ..run import Run, Scope, step_scope
@@ -79,6 +79,10 @@ class Tries:
             history.final = FinalError(step, id, error)
             self._finals.append(history.final)
         return history
+
+    def add_unstored(self, step: str, cause: str) -> None:
+        """Without a final error, the mesh would also retry a child that a rollback replaces."""
+        self.add(step, UnstorableResultError(cause), is_final=True, unstored=step)
 
     def on_result(self, step: str) -> None:
         self._histories.pop(step, None)

@@ -45,11 +45,11 @@ class UndoRecord:
         self._undone_at = {
             id.partition(":")[2]: one.position for id, one in log.with_prefix(UNDONE_PREFIX)
         }
-        #: By step: why its result could not be stored, unless an operator has dealt with that.
+        #: By step: why its result could not be stored, until a retry of the failed steps.
         self.unstored: dict[str, str] = {}
         for _, failed in log.with_prefix(FAILED_PREFIX):
             step = (error := json.loads(failed.step.value)).get("unstored")
-            if step and failed.position > log.last_rerun and not self.is_undone(step):
+            if step and failed.position > log.last_rerun:
                 self.unstored[step] = error["message"]
         self._undos = set(map(undo_name, self._announced))
         for name in self._undos:

@@ -28,7 +28,7 @@ from .child_record import CHILD_PREFIX, Child, Origin
 from .child_stopper import ChildStopper
 from .child_waits import ChildWait, Tally
 from .handle_waits import HandleWait
-from .invocations import Invocations, outcome_of
+from .invocations import Invocations, has_lost_result, outcome_of
 from .invoke_record import child_step
 from .local_steps import current_invoke
 from .names import SUBMISSION
@@ -333,6 +333,9 @@ class WorkflowFamily(Family[Site]):
             self._steps.invokes.unmarked.pop(child.id, None)
             return write
         with self._run.lock:
+            if has_lost_result(value):
+                tries.add_unstored(name, str(value))
+                self._steps.stop_unstored(str(value))
             final = tries.history(name).final or tries.add(name, value, is_final=True).final
         assert final is not None
         await self._log.require_markers()

@@ -122,7 +122,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
             step, cause = outermost.step or name, storing_problem(name, error)
         with self._run.lock:
             outermost.is_unstored = outermost.is_aborted = True
-            self.tries.add(step, UnstorableResultError(cause), is_final=False, unstored=step)
+            self.tries.add_unstored(step, cause)
             self.stop_unstored(cause)
 
     def patched(self, name: str) -> bool:
