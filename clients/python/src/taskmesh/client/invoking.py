@@ -12,8 +12,8 @@ from ..steps.current_task import current_task, parent_link
 from ..steps.mode import Mode, block_on
 from ..steps.step_options import Step
 from ..steps.workflow.invocations import has_lost_result
-from ..steps.workflow.invoke_record import child_step
 from ..steps.workflow.local_steps import current_invoke, invoked_from
+from ..steps.workflow.names import child_step
 from ..steps.workflow.skips import Placeholder
 from ..steps.workflow.workflow_family import WorkflowFamily
 from ..transport.connection import Connection

@@ -31,6 +31,7 @@ from .family import Children, TaskResult
 from .link import Link
 from .mode import Mode, block_on
 from .progress import Progress, ignored_warning, progress_of
+from .replay.branches import setting
 from .run import UNDOABLE_GRACE_SECONDS, is_step_aborted, step_scope
 from .step_log import RETRIED_PREFIX
 from .step_options import Step, step_of, wait_ms
@@ -379,13 +380,9 @@ def running(task: CurrentTask) -> Iterator[None]:
     """Makes `task` the current task for everything that the handler calls, starts and awaits."""
     if task._link and task._link.writer.is_workflow:
         observe_threads(_on_job)
-    token = _current.set(task)
-    writer_token = current_writer.set(task._link.writer if task._link else current_writer.get(None))
-    try:
+    writer = task._link.writer if task._link else current_writer.get(None)
+    with setting(_current, task), setting(current_writer, writer):
         yield
-    finally:
-        current_writer.reset(writer_token)
-        _current.reset(token)
 
 
 def current_task() -> CurrentTask:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import hashlib
+import json
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
+from functools import partial
 from typing import Any, Generic, Literal, TypeVar
 
 from ..errors import RefusedError, require_readable
@@ -65,6 +67,17 @@ def child_id(parent: str, type: str, identity: str) -> str:
     return parent[:TIMESTAMP_LENGTH] + "".join(CROCKFORD[byte % 32] for byte in hashed[:16])
 
 
+def declared_identity(task: SubmitTaskRequest, key: str | None) -> str | None:
+    if key is not None:
+        return f"key {key}"
+    return f"idempotency {task.idempotency_key}" if task.idempotency_key else None
+
+
+def data_digest(data: str) -> str:
+    canonical = json.dumps(json.loads(data or "null"), sort_keys=True)
+    return hashlib.sha256(canonical.encode()).hexdigest()[:32]
+
+
 class Family(ABC, Generic[S]):
     """What workflows and plain handlers share. A subclass identifies and counts the children."""
 
@@ -121,10 +134,10 @@ class Family(ABC, Generic[S]):
         return response
 
     def dependencies(self) -> Listing[TaskResult]:
-        return Listing(self._run, self._dependencies_page)
+        return Listing(self._run, partial(self._page, relation=TASK_RELATION_DEPENDENCIES))
 
-    async def _dependencies_page(self, cursor: str) -> Page[TaskResult]:
-        page = await self._relatives.page(relation=TASK_RELATION_DEPENDENCIES, cursor=cursor)
+    async def _page(self, cursor: str, **fields: Any) -> Page[TaskResult]:
+        page = await self._relatives.page(cursor=cursor, **fields)
         return map(self._result_of, page.results), page.next_cursor
 
     def _result_of(self, task: RelatedResult) -> TaskResult:

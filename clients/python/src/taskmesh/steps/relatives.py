@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from ..errors import RefusedError
-from ..gen.task_family_pb2 import TASK_RELATION_CHILDREN, ListTaskResultsRequest, RelatedResult
+from ..gen import task_family_pb2 as pb
 from ..gen.task_pb2 import Task
 from ..gen.task_service_pb2 import GetTaskRequest
 from .run import Run
@@ -26,13 +26,14 @@ class Relatives:
                 raise
             return Task(id=id)
 
-    async def page(self, **fields: Any) -> Any:
+    async def page(self, descendants: bool = False, **fields: Any) -> Any:
         fields.setdefault("id", self._run.assigned.task_id)
-        fields.setdefault("relation", TASK_RELATION_CHILDREN)
-        request = ListTaskResultsRequest(min_index=self.index, **fields)
+        relation = pb.TASK_RELATION_DESCENDANTS if descendants else pb.TASK_RELATION_CHILDREN
+        fields.setdefault("relation", relation)
+        request = pb.ListTaskResultsRequest(min_index=self.index, **fields)
         return await self._run.read(lambda node: node.tasks.ListTaskResults, request)
 
-    async def all(self, **fields: Any) -> AsyncIterator[RelatedResult]:
+    async def all(self, **fields: Any) -> AsyncIterator[pb.RelatedResult]:
         cursor = None
         while cursor != "":
             page = await self.page(cursor=cursor, **fields)

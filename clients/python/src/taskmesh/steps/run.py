@@ -135,7 +135,8 @@ class Run:
         self.has_interrupted_thread = False
         #: Whether a workflow retries its steps without a delay, as it does in a unit test.
         self.skips_backoff = False
-        self.on_change: Callable[[], object] = bool
+        #: Call it when the run may have become idle.
+        self.notify_changed: Callable[[], object] = bool
         self.on_exit: Callable[[], object] = bool
         #: The number of steps with an undo whose outcomes have yet to reach the mesh.
         self.undoable_steps = 0
@@ -285,10 +286,6 @@ class Run:
             with self.lock:
                 self.undoable_steps -= 1
             self.on_undoable()
-
-    def notify_changed(self) -> None:
-        """The run may have become idle."""
-        self.on_change()
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         with self._calling(work):

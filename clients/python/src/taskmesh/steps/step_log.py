@@ -153,12 +153,8 @@ class StepLog:
 
     def has_reached_next(self, position: int) -> bool:
         """Like `has_reached`, for the first step or wait after the position."""
-        for step, step_position in self._stored.values():
-            if (
-                step_position > position
-                and step.fence
-                and not step.name.startswith(RESERVED_PREFIX)
-            ):
+        for step, step_position in self.records():
+            if step_position > position and not step.name.startswith(RESERVED_PREFIX):
                 return self.has_reached(step.name, step.kind)
         return False
 
@@ -166,10 +162,9 @@ class StepLog:
         """Whether a run has stored a step, wait or error since."""
         return any(
             one.position > position
-            and one.step.fence
             and not one.step.name.startswith((RECORD_PREFIX, UNUSED_PREFIX, RETHROWN_PREFIX))
             and not self._is_voided_try(one.step)
-            for one in self._stored.values()
+            for one in self.records()
         )
 
     def _is_voided_try(self, step: Step) -> bool:
@@ -248,8 +243,8 @@ class StepLog:
                 if not self.is_loaded:
                     await self._read()
 
-    async def flush(self, write: Write) -> int:
-        """Returns the step's position once it is durable."""
+    async def flush(self, write: Write) -> None:
+        """Returns once the step is durable."""
         # The group holds the writes of other branches too, so it must outlive a cancellation.
         await asyncio.shield(self._send_group(write))
         error = write.error
@@ -261,7 +256,6 @@ class StepLog:
             raise NonRetryableError(f"step {write.step.name!r} cannot be recorded: {error}")
         if error is not None:
             raise error
-        return write.position
 
     async def fetch(self) -> list[Step]:
         """Returns the task's steps as they are now."""

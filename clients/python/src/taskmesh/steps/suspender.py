@@ -69,7 +69,7 @@ class Suspender:
         self._watch_seconds = WATCH_SECONDS
         self._watch_at = math.inf
         self._is_revisit_planned = False
-        run.on_change, run.on_exit = self._on_change, self._cancel_parked
+        run.notify_changed, run.on_exit = self._on_change, self._cancel_parked
 
     def touch(self) -> None:
         """The handler has made a call or received an outcome."""

@@ -46,15 +46,11 @@ class RecordedName:
         #: The recorded calls that went to a call with another path or other values.
         self._guesses: dict[Key, tuple[Identity, Actor]] = {}
         self._recorded_ids: set[str] = set()
-        self._recorded_values: set[str] = set()
-        self._recorded_paths: set[str] = set()
         self._has_stable_ids = False
 
     def add_recorded(self, call: Identity) -> None:
         self.calls[call.number] = call
         self._recorded_ids.add(call.ids)
-        self._recorded_values.add(call.values)
-        self._recorded_paths.add(call.path)
         self.is_shared |= call.is_shared
         self.uncounted.append(call)
 
@@ -106,10 +102,12 @@ class RecordedName:
                 return own is not None or self._has_distinct_items
         return False
 
-    @property
+    @cached_property
     def _has_distinct_items(self) -> bool:
         """Branches that each loop over the same values, such as page numbers, are not a pool."""
-        return len(self._recorded_values) == len(self.calls) and len(self._recorded_paths) > 1
+        values = {one.values for one in self.calls.values()}
+        paths = {one.path for one in self.calls.values()}
+        return len(values) == len(self.calls) and len(paths) > 1
 
     def has_twin(self, call: Identity) -> bool:
         return self._counts["values cause", call.values, call.cause] > 0

@@ -14,13 +14,20 @@ from typing import cast
 
 from ...errors import NonRetryableError, RefusedError
 from ...gen.steps_pb2 import Suspension
-from ...gen.task_family_pb2 import TASK_RELATION_CHILDREN, TASK_RELATION_DESCENDANTS
 from ...gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
-from ...listing import Listing, Page
+from ...listing import Listing
 from ...task_info import ChildCounts, status_of
 from ...transport.connection import Connection
 from ...values import json_of, restore
-from ..family import TIMESTAMP_LENGTH, Children, Family, ResultTypes, TaskResult, child_id
+from ..family import (
+    TIMESTAMP_LENGTH,
+    Children,
+    Family,
+    ResultTypes,
+    child_id,
+    data_digest,
+    declared_identity,
+)
 from ..mode import Mode
 from ..replay.branches import Branch, digest
 from ..run import Run, Scope, current_branch, step_scope
@@ -52,12 +59,12 @@ class SubmissionSite:
     waits: int
     #: Whether the child is outside of steps and identified only by its input.
     is_unnamed: bool
-    is_in_step: bool
     #: The outermost step around it, if that is sequential. See `Scope.is_sequential`.
     sequential_step: str | None
     #: The asyncio task or thread.
     caller: object
     branch: Branch
+    #: None outside steps.
     scope: Scope | None
     #: What the ID of the child is derived from.
     identity: str
@@ -112,10 +119,6 @@ def input_digest(task: SubmitTaskRequest) -> str:
     return hashlib.sha256(json.dumps(parts, sort_keys=True).encode()).hexdigest()[:32]
 
 
-def _data_digest(data: str) -> str:
-    return digest(json.dumps(json.loads(data or "null"), sort_keys=True))
-
-
 class PlainFamily(Family[SubmissionSite]):
     def __init__(self, run: Run, steps: PlainSteps, result_types: ResultTypes) -> None:
         super().__init__(run, result_types)
@@ -146,8 +149,8 @@ class PlainFamily(Family[SubmissionSite]):
         if self._run.assigned.resumed:
             self._claimed.add(task.id)
         scope = step_scope.get()
-        is_in_step, is_open = scope is not None, scope in self._run.open_steps
-        if not is_in_step:
+        is_open = scope in self._run.open_steps
+        if scope is None:
             self._steps.submission(task.type, task.id)
             with self._run.lock:
                 self._adopted.add(task.id[TIMESTAMP_LENGTH:])
@@ -155,7 +158,6 @@ class PlainFamily(Family[SubmissionSite]):
         return SubmissionSite(
             self._waits,
             is_unnamed,
-            is_in_step,
             scope.outermost.step if scope and scope.is_sequential and is_open else None,
             current_branch(),
             call.branch if call else self._run.branches.current(),
@@ -164,10 +166,8 @@ class PlainFamily(Family[SubmissionSite]):
         )
 
     def _identity(self, task: SubmitTaskRequest, key: str | None) -> tuple[str, bool]:
-        if key is not None:
-            return f"key {key}", False
-        if task.idempotency_key:
-            return f"idempotency {task.idempotency_key}", False
+        if declared := declared_identity(task, key):
+            return declared, False
         scope, content = step_scope.get() or self._run.scope, input_digest(task)
         count = scope.occurrences[content] = scope.occurrences.get(content, 0) + 1
         prefix = "" if scope.step is None else f"step {json_of(scope.step)} "
@@ -279,8 +279,7 @@ class PlainFamily(Family[SubmissionSite]):
             return
         checkpoint = json.loads(stored.step.value)
         self._listed[name] = set(checkpoint.get("ids", ()))
-        voided = self._log.with_prefix(RETHROWN_PREFIX)
-        is_retried = bool(voided) and voided[-1][1].position > stored.position
+        is_retried = self._log.last_position(RETHROWN_PREFIX) > stored.position
         if checkpoint.get("alone") and not is_retried and not self._is_reopened(stored):
             self._sequential_checkpoints.add(name)
         if checkpoint.get("others") is not None:
@@ -296,11 +295,11 @@ class PlainFamily(Family[SubmissionSite]):
             return False
         # Another thread may have submitted it after the wait began.
         is_tracked = isinstance(site.caller, asyncio.Task) or site.caller is self._run.thread
-        if not ((is_tracked or site.is_in_step) and self._is_new_before_wait(task, site)):
+        if not ((is_tracked or site.scope) and self._is_new_before_wait(task, site)):
             return False
         if self._log.has_reached_next(self._log.position_of(name)):
             return True
-        if site.is_in_step:
+        if site.scope:
             marker = self._log.find(name + NEXT_STEP_SUFFIX)
             return marker is not None and json.loads(marker.step.value) == site.sequential_step
         return bool((await self._relatives.get(task.id)).status)
@@ -323,10 +322,10 @@ class PlainFamily(Family[SubmissionSite]):
         if (await self._relatives.get(task.id)).status:
             return
         siblings = {} if task.unique_key else await self._siblings_of(task.type)
-        twins = set(siblings.get(_data_digest(task.data), ())) - self._claimed
+        twins = set(siblings.get(data_digest(task.data), ())) - self._claimed
         if twins and self._adopt_twin(task, site, twins, {one.step.name for one in ahead}):
             return
-        is_exact = not site.is_in_step and site.checkpoint in self._others
+        is_exact = not site.scope and site.checkpoint in self._others
         if has_passed and (not is_exact or self._is_new_before_wait(task, site)):
             for waits in list(self._unclaimed_waits):
                 stored, _ = self._latest_checkpoint(_checkpoint_after(waits))
@@ -392,13 +391,13 @@ class PlainFamily(Family[SubmissionSite]):
                 count += len(ids)
                 for child in await asyncio.gather(*map(self._relatives.get, ids)):
                     if child.status:
-                        by_data.setdefault(_data_digest(child.data), []).append(child.id)
+                        by_data.setdefault(data_digest(child.data), []).append(child.id)
                 if not (cursor := page.next_cursor):
                     break
             return self._siblings.setdefault(type, by_data)
 
     def _is_new_before_wait(self, task: SubmitTaskRequest, site: SubmissionSite) -> bool:
-        if site.is_in_step:
+        if site.scope:
             return (
                 site.sequential_step is not None and site.checkpoint in self._sequential_checkpoints
             )
@@ -437,7 +436,8 @@ class PlainFamily(Family[SubmissionSite]):
             await self._log.flush(
                 self._log.append(_revision_name(wait.checkpoint, outcome.revision), value)
             )
-        page = partial(self._children_page, outcome.tree)
+        tree = outcome.tree
+        page = partial(self._page, descendants=bool(tree), max_index=tree and tree[0])
         return Children(counts, Listing(self._run, page, limit=counts.total))
 
     def _latest_checkpoint(self, name: str) -> tuple[Stored, WaitOutcome] | tuple[None, None]:
@@ -452,7 +452,7 @@ class PlainFamily(Family[SubmissionSite]):
     async def _count(self, descendants: bool) -> WaitOutcome:
         page = children = await self._relatives.page(limit=1)
         if descendants:
-            page = await self._relatives.page(relation=TASK_RELATION_DESCENDANTS, limit=1)
+            page = await self._relatives.page(descendants, limit=1)
         if page.HasField("incomplete"):
             raise NonRetryableError(f"wait_for_children: {page.incomplete}")
         tree = (page.index, children.children.total) if descendants else None
@@ -495,10 +495,3 @@ class PlainFamily(Family[SubmissionSite]):
         if seen["unspecified"]:
             return stored
         return ChildCounts(seen.total(), seen["completed"], seen["dead"], seen["cancelled"])
-
-    async def _children_page(self, tree: tuple[int, int] | None, cursor: str) -> Page[TaskResult]:
-        relation = TASK_RELATION_DESCENDANTS if tree else TASK_RELATION_CHILDREN
-        page = await self._relatives.page(
-            relation=relation, cursor=cursor, max_index=tree and tree[0]
-        )
-        return map(self._result_of, page.results), page.next_cursor

@@ -228,23 +228,18 @@ class Branches:
 
 
 @contextmanager
-def branch_scope(branch: Branch | None) -> Iterator[None]:
-    """Attributes new tasks and timers to the branch. With None, they are not observed."""
-    token = _branch.set(branch)
+def setting(variable: ContextVar[Any], value: object) -> Iterator[None]:
+    token = variable.set(value)
     try:
         yield
     finally:
-        _branch.reset(token)
+        variable.reset(token)
 
 
-@contextmanager
-def spawn_scope(observer: SpawnObserver | None) -> Iterator[None]:
-    """Reports new tasks to the observer, also inside a step."""
-    token = _on_spawn.set(observer)
-    try:
-        yield
-    finally:
-        _on_spawn.reset(token)
+#: Attributes new tasks and timers to a branch. With None, they are not observed.
+branch_scope = partial(setting, _branch)
+#: Reports new tasks to an observer, also inside a step.
+spawn_scope = partial(setting, _on_spawn)
 
 
 def observe(loop: Any) -> bool:

@@ -7,17 +7,16 @@ import asyncio
 from ...errors import NonRetryableError, RefusedError
 from ...gen import task_pb2 as pb
 from ...gen.steps_pb2 import Suspension
-from ...gen.task_family_pb2 import TASK_RELATION_DESCENDANTS
 from ...gen.task_service_pb2 import CancelTaskRequest
 from ..relatives import Relatives
 from ..run import UNDOABLE_GRACE_SECONDS, Run
 from ..step_log import RESERVED_PREFIX
 from .child_waits import FAILED, FINISHED
 from .invocations import UNSTORED_ERRORS, child_suspension, has_lost_result, outcome_of
-from .invoke_record import INVOKED_PREFIX, child_step
+from .names import child_step
 from .notices import add_notice
 from .tries import ENDED_PREFIX
-from .undo_record import ROLLBACK_PREFIX
+from .undo_record import INVOKED_PREFIX, ROLLBACK_PREFIX
 from .workflow_steps import WorkflowSteps
 
 #: The mesh wakes the task when a child finishes, but not when it suspends or a descendant finishes.
@@ -47,7 +46,7 @@ class ChildStopper:
         try:
             child = await self._relatives.get(id)
             if not child.status:
-                self._steps.invokes.on_cancelled(id, self._run.assigned.fence)
+                self._undos.on_cancelled(id)
                 return []
             step = child_step(child.type, id)
             if child.parent != self._run.assigned.task_id or self._undos.undone_at(step) >= 0:
@@ -86,7 +85,7 @@ class ChildStopper:
         """Returns the child and its failed descendants, or nothing while any is unfinished."""
         tree = [child]
         if _is_cut_off(child) and child.children.total:
-            async for one in self._relatives.all(id=child.id, relation=TASK_RELATION_DESCENDANTS):
+            async for one in self._relatives.all(id=child.id, descendants=True):
                 if one.status not in FINISHED:
                     await self._cancel(child.id, descendants=True)
                     self.wait.MergeFrom(
@@ -119,7 +118,7 @@ class ChildStopper:
         if child.status == pb.TASK_STATUS_DEAD and not history.final:
             tries.add(step, outcome, is_final=True)
         if history.final is None:
-            self._steps.invokes.on_cancelled(child.id, self._run.assigned.fence)
+            self._undos.on_cancelled(child.id)
         elif not tries.is_handled(history.final.id):
             log.mark(ENDED_PREFIX + history.final.id)  # A retry then replaces the child.
         return []

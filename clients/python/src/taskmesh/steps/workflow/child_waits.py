@@ -12,7 +12,7 @@ from typing import Any
 from ...errors import NonRetryableError
 from ...gen import task_pb2
 from ...gen.steps_pb2 import Suspension
-from ...gen.task_family_pb2 import TASK_RELATION_CHILDREN, TASK_RELATION_DESCENDANTS, RelatedResult
+from ...gen.task_family_pb2 import RelatedResult
 from ...task_info import ChildCounts, status_of
 from ...values import json_of
 from ..relatives import Relatives
@@ -92,12 +92,12 @@ class ChildWait:
         return {id for _, one in outcomes for id in _tally_of(one).failures}
 
     def mark_start(self) -> None:
-        if not (self.stored or self._log.has(marker := f"{WAIT_START_PREFIX}{self._number}")):
-            self._log.append_marker(marker)
+        if not self.stored:
+            self._log.mark(f"{WAIT_START_PREFIX}{self._number}")
 
     async def check(self) -> Tally | None:
         """Stores and returns the outcome if all children have finished."""
-        page = await self._relatives.page(relation=_relation(self._descendants), limit=1)
+        page = await self._relatives.page(self._descendants, limit=1)
         if page.HasField("incomplete"):
             raise NonRetryableError(f"wait_for_children: {page.incomplete}")
         index = page.index if self._descendants else None
@@ -134,10 +134,8 @@ class ChildWait:
         if tally.omits_detached and self._is_attached is None:
             children = self._relatives.all()
             self._is_attached = {one.id: one.id in self._attached async for one in children}
-        relation = _relation(tally.index is not None)
-        page = await self._relatives.page(
-            relation=relation, cursor=cursor[1:], max_index=tally.index
-        )
+        descendants = tally.index is not None
+        page = await self._relatives.page(descendants, cursor=cursor[1:], max_index=tally.index)
         found, is_attached = [], not cursor.startswith("-")
         for task in page.results:
             if is_attached := (self._is_attached or {}).get(task.id, is_attached):
@@ -190,10 +188,6 @@ def child_wait_label(number: int) -> str:
 def _tally_of(stored: Stored) -> Tally:
     value = json.loads(stored.step.value)
     return Tally(ChildCounts(**value.pop("counts")), **value)
-
-
-def _relation(descendants: bool) -> int:
-    return TASK_RELATION_DESCENDANTS if descendants else TASK_RELATION_CHILDREN
 
 
 def _is_finished(counts: ChildCounts) -> bool:

@@ -58,3 +58,7 @@ def shortened(name: str) -> str:
         return name
     hashed = hashlib.sha256(name.encode()).hexdigest()[:DIGEST_LENGTH]
     return f"{name[: MAX_NAME_LENGTH - DIGEST_LENGTH - 1]}~{hashed}"
+
+
+def child_step(type: str, id: str) -> str:
+    return shortened(f"child:{type}:{id}")

@@ -1,4 +1,4 @@
-"""The markers of steps that have an undo, and of rollbacks."""
+"""The markers of steps that have an undo, of open invokes, and of rollbacks."""
 
 from __future__ import annotations
 
@@ -19,6 +19,8 @@ UNDONE_PREFIX = f"{RESERVED_PREFIX}undone:"
 LATE_PREFIX = f"{RESERVED_PREFIX}late:"
 #: A run has found this unknown outcome. An operator confirms its reversal by retrying the task.
 REPORTED_PREFIX = f"{RESERVED_PREFIX}reported:"
+#: In a task that has an undo, it precedes the submission of the child with this ID.
+INVOKED_PREFIX = f"{RESERVED_PREFIX}invoked:"
 #: The mesh adds these.
 ROLLBACK_PREFIX = f"{RESERVED_PREFIX}rollback:"
 ROLLED_BACK_PREFIX = f"{RESERVED_PREFIX}rolled-back:"
@@ -51,6 +53,8 @@ class UndoRecord:
             step = (error := json.loads(failed.step.value)).get("unstored")
             if step and failed.position > log.last_rerun:
                 self.unstored[step] = error["message"]
+        #: The open invokes of a task that has no undo yet.
+        self.unmarked_invokes: dict[str, None] = {}
         self._undos = set(map(undo_name, self._announced))
         for name in self._undos:
             log.find(name)  # No replay asks for it, and yet it is not unused.
@@ -59,8 +63,27 @@ class UndoRecord:
         """:param try_number: 0 for an `invoke` or a stored result, which cannot be interrupted"""
         id = f"{self._fence}:{try_id(step, try_number)}"
         self._announced.setdefault(step, [])
+        while self.unmarked_invokes:
+            self.on_invoke(self.unmarked_invokes.popitem()[0])
         self._log.append_marker(UNDOABLE_PREFIX + id, json.dumps(step), kind=STEP_KIND_UNDOABLE)
         return id
+
+    def on_invoke(self, id: str) -> None:
+        """Lets a rollback find the child without a replay."""
+        if self._announced:
+            self._log.mark(INVOKED_PREFIX + id)
+        else:
+            self.unmarked_invokes[id] = None
+
+    def on_cancelled(self, id: str) -> None:
+        if not self.revival_marker(id):
+            self._log.mark(f"{UNDONE_PREFIX}{self._fence}:cancelled:{id}")
+
+    def revival_marker(self, id: str) -> str | None:
+        """If a rollback has cancelled the child: the marker to add once it runs again."""
+        position = self.undone_at(f"cancelled:{id}")
+        marker = f"{RESERVED_PREFIX}revived:{position}:{id}"
+        return None if position < 0 or self._log.has_marker(marker) else marker
 
     def is_announced(self, step: str) -> bool:
         return step in self._announced

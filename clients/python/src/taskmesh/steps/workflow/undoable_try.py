@@ -45,7 +45,8 @@ class UndoableTry:
         run = self._run
 
         async def work() -> T:
-            self._id = self._announce()
+            with run.lock:
+                self._id = self._announce()
             try:
                 return await execute(self._call if mode is Mode.BLOCKING else self._acall)
             except BaseException as error:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -15,7 +14,7 @@ from ...gen.task_service_pb2 import RetryTaskRequest, SubmitTaskRequest, SubmitT
 from ...listing import Listing, Page
 from ...transport.connection import Connection
 from ...values import json_of
-from ..family import Children, Family, ResultTypes, TaskResult
+from ..family import Children, Family, ResultTypes, TaskResult, data_digest, declared_identity
 from ..mode import Mode
 from ..replay.branches import Call
 from ..run import Interrupted, Run, Scope, step_scope
@@ -29,9 +28,8 @@ from .child_stopper import ChildStopper
 from .child_waits import ChildWait, Tally
 from .handle_waits import HandleWait
 from .invocations import Invocations, has_lost_result, outcome_of
-from .invoke_record import child_step
 from .local_steps import current_invoke
-from .names import SUBMISSION
+from .names import SUBMISSION, child_step
 from .tries import ENDED_PREFIX
 from .undo_record import ROLLED_BACK_PREFIX, UNDOABLE_PREFIX
 from .workflow_steps import WORKFLOW_MARKER, NextTry, Outcome, WorkflowSteps
@@ -65,7 +63,7 @@ class WorkflowFamily(Family[Site]):
     def __init__(self, run: Run, steps: WorkflowSteps, result_types: ResultTypes) -> None:
         super().__init__(run, result_types)
         self._steps, self._log, self._record = steps, steps.log, steps.children
-        self._inference = steps.inference
+        self._inference, self._undos = steps.inference, steps.undo_record
         self._waits = self._identified = 0
         self._rolled_back_at = self._log.last_position(ROLLED_BACK_PREFIX)
         self._invocations = Invocations(self._relatives)
@@ -73,9 +71,7 @@ class WorkflowFamily(Family[Site]):
         self._unclaimed: dict[tuple[Scope, str], set[str]] = {}
         #: A first child commits the task to its rules, or to the outcome of the preceding wait.
         self._must_commit = not self._log.has(WORKFLOW_MARKER)
-        records = (
-            one for one in self._log.records() if not steps.undo_record.is_undo(one.step.name)
-        )
+        records = (one for one in self._log.records() if not self._undos.is_undo(one.step.name))
         commits = (one.position for one in records if _is_commit(one.step.name))
         self._last_commit = max(commits, default=-1)
 
@@ -83,10 +79,7 @@ class WorkflowFamily(Family[Site]):
         scope = step_scope.get() or self._run.scope
         # Middleware can submit other tasks during an `invoke`.
         invoke = one if (one := current_invoke.get()) and one.name == task.type else None
-        if key is not None:
-            key = f"key {key}"
-        elif task.idempotency_key:
-            key = f"idempotency {task.idempotency_key}"
+        key = declared_identity(task, key)
         with self._run.lock:
             self._make_child(task, key or _next_occurrence(scope, task))
             self._skip_replaced(task)
@@ -119,12 +112,12 @@ class WorkflowFamily(Family[Site]):
         return Site(task.id, key, scope, call, confirmed, caller, placeholder, invoke)
 
     def _was_cancelled(self, id: str) -> bool:
-        return self._steps.undo_record.undone_at(f"cancelled:{id}") >= 0
+        return self._undos.undone_at(f"cancelled:{id}") >= 0
 
     def _is_submitted(self, child: Child) -> bool:
         if self._log.has(child_step(child.origin.type, child.id)):
             return True
-        must_restart = not self._steps.rollback and self._steps.invokes.revival_marker(child.id)
+        must_restart = not self._steps.rollback and self._undos.revival_marker(child.id)
         return child.is_confirmed and not must_restart
 
     def _skip_replaced(self, task: SubmitTaskRequest) -> None:
@@ -138,8 +131,7 @@ class WorkflowFamily(Family[Site]):
 
     def _is_undone(self, type: str, id: str) -> bool:
         """The active rollback does not count, as its replay still needs the child's result."""
-        undos = self._steps.undo_record
-        return 0 <= undos.undone_at(child_step(type, id)) < undos.settled_at
+        return 0 <= self._undos.undone_at(child_step(type, id)) < self._undos.settled_at
 
     def _is_replaced(self, type: str, identity: str) -> bool:
         """Whether a rollback has undone this invoked child, or has followed its failure.
@@ -167,7 +159,7 @@ class WorkflowFamily(Family[Site]):
         retry = self._log.last_position(RETRIED_PREFIX)
         if retry < 0 or self._log.has(name) or self._log.has(FAILED_PREFIX + try_id(name, 1)):
             return False
-        spans = self._steps.undo_record.undone_spans
+        spans = self._undos.undone_spans
         return any(one.start <= child.position < one.stop < retry for one in spans)
 
     def _identify(self, identity: str) -> None:
@@ -235,7 +227,7 @@ class WorkflowFamily(Family[Site]):
     def _open_invoke(self, invoke: Step, id: str) -> None:
         steps, name = self._steps, child_step(invoke.name, id)
         if not (steps.rollback or self._log.has(name)):
-            steps.invokes.on_open(id)
+            self._undos.on_invoke(id)
         steps.add_undo(steps.policy.named(invoke, name), partial(self._restored, invoke.name, id))
 
     async def stop_invoked(self, mode: Mode) -> list[str]:
@@ -297,11 +289,11 @@ class WorkflowFamily(Family[Site]):
         if site.call and self._steps.rollback:
             raise Interrupted("the task is being rolled back")
         origin = Origin(task.type, site.scope.step, site.key is not None, self._waits)
-        run, invokes = self._run, self._steps.invokes
+        run = self._run
         child = self._record.children.get(site.identity)
         task.id = child.id if child else task.id
         may_exist = self._record.may_have_detached and not child
-        if site.key and (may_exist or invokes.revival_marker(task.id)):
+        if site.key and (may_exist or self._undos.revival_marker(task.id)):
             await self._replace_if_changed(task, site.key)
         if site.invoke:
             task.requires_parent_attempt = True
@@ -314,7 +306,7 @@ class WorkflowFamily(Family[Site]):
         if self._log.needs_flush:
             await run.connection.background.arun(self._log.require_markers())
         response = await self._send(connection, task)
-        if marker := invokes.revival_marker(task.id):
+        if marker := self._undos.revival_marker(task.id):
             if response.task.id == task.id and not response.created:
                 await run.connection.background.arun(self._revive(task.id))
             self._log.mark(marker)
@@ -330,7 +322,7 @@ class WorkflowFamily(Family[Site]):
                 await self._log.flush(write := self._log.append(name, value))
             except NonRetryableError:
                 self._run.abort(UnstorableResultError(TOO_MANY_RESULTS.format(child.id)))
-            self._steps.invokes.unmarked.pop(child.id, None)
+            self._undos.unmarked_invokes.pop(child.id, None)
             return write
         with self._run.lock:
             if has_lost_result(value):
@@ -343,7 +335,7 @@ class WorkflowFamily(Family[Site]):
 
     async def _replace_if_changed(self, task: SubmitTaskRequest, key: str) -> None:
         earlier = await self._run.connection.background.arun(self._relatives.get(task.id))
-        if earlier.status and _data_digest(earlier.data) != (content := _data_digest(task.data)):
+        if earlier.status and data_digest(earlier.data) != (content := data_digest(task.data)):
             self._make_child(task, f"changed {content} {key}")
             while self._is_undone(task.type, task.id):
                 self._make_child(task, f"again {task.id}")
@@ -387,14 +379,9 @@ class WorkflowFamily(Family[Site]):
 
 
 def _next_occurrence(scope: Scope, task: SubmitTaskRequest) -> str:
-    content = json_of([scope.step, task.type, _data_digest(task.data)])
+    content = json_of([scope.step, task.type, data_digest(task.data)])
     count = scope.occurrences[content] = scope.occurrences.get(content, 0) + 1
     return f"data {content} #{count}"
-
-
-def _data_digest(data: str) -> str:
-    canonical = json.dumps(json.loads(data or "null"), sort_keys=True)
-    return hashlib.sha256(canonical.encode()).hexdigest()[:32]
 
 
 def _rank_of(sites: Sequence[Site]) -> float | None:

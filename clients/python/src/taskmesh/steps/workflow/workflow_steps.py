@@ -43,7 +43,6 @@ from ..suspender import OpenWait, ReadSteps
 from .child_record import ChildRecord
 from .event_slots import EventSlots
 from .invocations import limit_child_events
-from .invoke_record import InvokeRecord
 from .names import NOUNS
 from .patches import Patches
 from .policy import Policy
@@ -86,7 +85,6 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         self.undo_record = UndoRecord(log, run.assigned.fence)
         self.inference = inference(run, log, replay, self.undo_record)
         self.scopes, self.children = Scopes(run, self.inference), ChildRecord(log)
-        self.invokes = InvokeRecord(log, self.undo_record)
         self._slots = EventSlots(run, self.scopes.top)
         self._path = RecordedPath(run, log, replay, self.children, self.undo_record)
         self._patches = Patches(log, self._path)
@@ -207,7 +205,7 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         """For a step whose function this run does not call. Hold the run's lock."""
         has_started = self.log.has(step.name) or not self.rollback
         if step.undo and has_started and not self.undo_record.is_announced(step.name):
-            self.announce(step.name, 0)
+            self.undo_record.announce(step.name, 0)
         if self.rollback:
             self.rollback.undos.collect(step, restore)
 
@@ -278,7 +276,10 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
                 if step.undo:
                     self._run.check()
                     self._stop_if_draining(call)
-                    outcome = await self._undoable_try(step, function).run(execute, mode)
+                    number = self.tries.history(step.name).total + 1
+                    announce = partial(self.undo_record.announce, step.name, number)
+                    undoable = UndoableTry(self._run, self.replay, function, announce)
+                    outcome = await undoable.run(execute, mode)
                 else:
                     outcome = await execute(function)
         return outcome
@@ -287,15 +288,6 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
         if self.rollback and (scope := step_scope.get()) and scope.parent is None:
             self.rollback.before_try()
         super()._stop_if_draining(call)
-
-    def _undoable_try(self, step: Step, function: Callable[[], Any]) -> UndoableTry:
-        announce = partial(self.announce, step.name, self.tries.history(step.name).total + 1)
-        return UndoableTry(self._run, self.replay, function, announce)
-
-    def announce(self, name: str, try_number: int) -> str:
-        with self._run.lock:
-            self.invokes.on_undo()
-            return self.undo_record.announce(name, try_number)
 
     async def _await_nested_turn(self, outcome: Outcome | NextTry) -> None:
         """When an outer step runs again, its parallel steps finish in the order of their commits."""
