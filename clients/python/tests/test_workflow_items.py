@@ -406,7 +406,7 @@ def test_the_command_after_retried_children_finishes_the_task(taskmesh_mesh: Tem
 @pytest.mark.parametrize("broken", ["a", "c", "bd"])
 def test_a_retry_neither_stops_nor_repeats_distinct_names(broken: str) -> None:
     context, down, calls = FakeContext(), set(broken), Counter[str]()
-    load = loader(down)
+    load, link = loader(down), Mock(return_value=None)
 
     def step(name: str, *args: object) -> None:
         current_task().step(name, lambda *_: calls.update([name]), *args)
@@ -419,6 +419,7 @@ def test_a_retry_neither_stops_nor_repeats_distinct_names(broken: str) -> None:
                 loaded.append(current_task().step(f"load:{item}", load, item))
         for previous, item in pairwise(["", *loaded]):
             step(f"send:{ITEMS.index(item)}", previous)
+            current_task().step(f"user:{item}:link", link, item, previous)
         step("report", loaded[0])
         if down:
             raise NonRetryableError("some have failed")
@@ -429,6 +430,7 @@ def test_a_retry_neither_stops_nor_repeats_distinct_names(broken: str) -> None:
     context._mesh.mark("taskmesh:rerun:", 1)
     context.run(mail)
     assert (list(calls.values()), context.notices) == ([1] * 6, [])
+    assert link.call_count == len(ITEMS)
 
 
 @pytest.mark.parametrize("is_literal", [False, True])

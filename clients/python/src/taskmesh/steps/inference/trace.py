@@ -161,9 +161,9 @@ class Trace:
         """A distinct name keeps its record, whatever its position and arguments are now."""
         if call is None or self._is_repeated(call) or self._is_repeated(self.failed[step]):
             return True
+        has_id = any(names_an_id(one, call.ids) for one in (call.name, *call.name.split(":")))
         # The retried item itself cannot reach the distinct name of another.
-        is_shared = is_in_item or not names_an_id(call.name, call.ids)
-        is_shared = is_shared or is_constant(call.name, place.caller)
+        is_shared = is_in_item or not has_id or is_constant(call.name, place.caller)
         if place.loops and is_shared and (function is None or describe(function)[0] != call.values):
             return True
         if self._has_started(f"{call.name}@{step}"):
