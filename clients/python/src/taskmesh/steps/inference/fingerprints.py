@@ -74,20 +74,20 @@ def _leaves(value: Any, depth: int, is_id: bool) -> Iterator[tuple[str, bool]]:
     kind = type(value)
     if issubclass(kind, Enum):
         yield str(value._name_), is_id
-    elif issubclass(kind, str | bytes):
+    elif issubclass(kind, (str, bytes)):
         text = f"{value[:MAX_TEXT_LENGTH]}{value[MAX_TEXT_LENGTH:][-MAX_TEXT_LENGTH:] or ''}"
         yield text, is_id and not CLOCK_READING.search(text)
     elif issubclass(kind, SCALARS):
-        is_time = issubclass(kind, float | datetime | timedelta) or CLOCK_READING.search(str(value))
-        yield str(value), is_id and not is_time
-    elif depth and issubclass(kind, list | tuple):
+        is_id = is_id and not issubclass(kind, (float, datetime, timedelta))
+        yield str(value), is_id and not CLOCK_READING.search(str(value))
+    elif depth and issubclass(kind, (list, tuple)):
         items = list.__iter__(value) if issubclass(kind, list) else tuple.__iter__(value)
         for item in islice(items, MAX_PARTS):
             yield from _leaves(item, depth - 1, is_id and issubclass(kind, tuple))
     elif depth:
         for name, item in islice(_fields_of(value).items(), MAX_PARTS):
-            is_id_field = type(name) is str and ID_FIELD.fullmatch(name) is not None
-            yield from _leaves(item, depth - 1, is_id and is_id_field)
+            is_id_field = is_id and type(name) is str and ID_FIELD.fullmatch(name) is not None
+            yield from _leaves(item, depth - 1, is_id_field)
 
 
 def _fields_of(value: Any) -> dict[Any, Any]:

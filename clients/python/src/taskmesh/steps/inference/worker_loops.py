@@ -6,7 +6,6 @@ import asyncio
 import dis
 import queue
 import sys
-import traceback
 from collections import abc
 from functools import lru_cache
 from itertools import pairwise
@@ -17,6 +16,8 @@ from ..introspection import is_sdk_frame, module_of
 
 QUEUE_METHODS = frozenset(("get_nowait", "task_done"))
 TAKING_METHODS = QUEUE_METHODS | {"pop", "popleft", "popitem"}
+READS = TAKING_METHODS | {"get"}
+ENTRY_MODULES = ("asyncio.events", "concurrent.futures.thread")
 QUEUES = (asyncio.Queue, queue.Queue, queue.SimpleQueue)
 ITEM_SOURCES = (*QUEUES, abc.Iterator, abc.AsyncIterator)
 MAX_CACHED_FUNCTIONS = 1_024
@@ -32,11 +33,10 @@ def takes_items(code: CodeType | None, inputs: list[Any]) -> bool:
 
 def reads_queue(entry: CodeType) -> bool:
     """Whether the current call comes from a loop over a queue, in `entry` or one of its helpers."""
-    for frame, _ in traceback.walk_stack(sys._getframe()):
-        if module_of(frame) in ("asyncio.events", "concurrent.futures.thread"):
-            break
+    frame: Any = sys._getframe()
+    while (frame := frame.f_back) and module_of(frame) not in ENTRY_MODULES:
         code = frame.f_code
-        if not is_sdk_frame(frame) and has_loop(code):
+        if not READS.isdisjoint(code.co_names) and not is_sdk_frame(frame) and has_loop(code):
             if not QUEUE_METHODS.isdisjoint(code.co_names) or _pops_outer_variable(code):
                 return True
             values = *frame.f_locals.values(), *map(frame.f_globals.get, code.co_names)
