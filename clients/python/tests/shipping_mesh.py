@@ -11,6 +11,7 @@ from simulation import Clock, SlowMesh, io
 
 from taskmesh import RefusedError
 from taskmesh.gen import task_pb2 as pb
+from taskmesh.gen.steps_pb2 import ListTaskStepsRequest, ListTaskStepsResponse
 from taskmesh.gen.task_service_pb2 import (
     CancelTaskRequest,
     GetTaskRequest,
@@ -80,6 +81,8 @@ class ShippingMesh(FaultyMesh):
         return SubmitTaskResponse(task=self.children[task.id].task, created=is_new)
 
     async def read(self, method: Any, request: Any) -> Any:
+        if isinstance(request, ListTaskStepsRequest) and request.id in self.children:
+            return ListTaskStepsResponse()
         if not (isinstance(request, GetTaskRequest) and request.id in self.children):
             return await super().read(method, request)
         await self._arrive()
@@ -89,8 +92,8 @@ class ShippingMesh(FaultyMesh):
         await self._arrive()
         task = (child := self.children[request.id]).task
         if not isinstance(request, CancelTaskRequest):
-            if task.status != pb.TASK_STATUS_CANCELLED:
-                raise RefusedError("not_retryable", "the task is not cancelled")
+            if task.status not in (pb.TASK_STATUS_CANCELLED, pb.TASK_STATUS_DEAD):
+                raise RefusedError("not_retryable", "the task has not failed")
             task.status, task.has_undos = pb.TASK_STATUS_PENDING, False
             task.ClearField("rollback")
         elif task.status not in UNFINISHED:

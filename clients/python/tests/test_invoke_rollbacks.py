@@ -174,3 +174,29 @@ def test_an_undo_requires_an_invoke_of_an_own_child(is_eager: bool) -> None:
     with eager(app), pytest.raises(NonRetryableError, match="both undo and unique_key"):
         order.submit() if is_eager else FakeContext(children=["parcel"]).run(order)
     assert recalled == ["parcel"]
+
+
+def test_a_dead_child_keeps_its_keys_after_a_retry(taskmesh_mesh: TemporaryMesh) -> None:
+    shop, losses = Shop(), [ConnectionError(), ConnectionError()]
+
+    def send() -> None:
+        shop.send("ship")
+        if losses:
+            raise losses.pop()
+
+    @shop.app.workflow
+    def ship() -> None:
+        current_task().step(Step("ship", max_attempts=1), send)
+
+    @shop.app.workflow
+    def order() -> None:
+        shop.step("charge", "refund")
+        ship.invoke()
+
+    with taskmesh_mesh.run(shop.app):
+        handle = order.submit()
+        for failed in (False, True):
+            assert handle.wait(30).status == "dead"
+            handle.retry(failed=failed)
+        handle.result(30)
+    assert shop.history == ["charge", "ship", "refund", "charge", "refund", "charge"]

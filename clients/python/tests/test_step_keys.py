@@ -93,3 +93,11 @@ def test_the_order_of_the_guide_is_paid_once(taskmesh_mesh: TemporaryMesh, fault
             handle.send_event("approval", True)
         handle.result(30)
     assert provider.state == ["charge book", "reserve book", "ship book"]
+
+
+def test_each_fake_context_has_its_own_keys() -> None:
+    @App().workflow
+    def order() -> str:
+        return current_task().step("charge", lambda: current_task().idempotency_key)
+
+    assert FakeContext().run(order) != FakeContext().run(order)

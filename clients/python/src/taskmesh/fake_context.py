@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, ParamSpec, TypeVar, overload
+from uuid import uuid4
 
 from .client.app import Task
 from .client.options import Submission
@@ -89,7 +90,7 @@ class FakeContext:
         metadata: Mapping[str, str] | None = None,
     ) -> None:
         self._mesh = MemoryMesh(children, results, descendants)
-        self._max_attempts = max_attempts
+        self._max_attempts, self._key_seed = max_attempts, uuid4().hex
         self._submitted: list[Submission] = []
         self._progress: deque[Progress] = deque()
         #: The error that has started the active rollback.
@@ -207,7 +208,7 @@ class FakeContext:
         if self._rollback_cause:
             assigned.attempt = 1
         current = current_task_of(assigned)
-        current._unsent_progress = self._progress
+        current._unsent_progress, current._key_seed = self._progress, self._key_seed
         run = start_run(task, assigned, current)
         run.skips_backoff = True
         try:

@@ -46,3 +46,9 @@ test("a step retries behind a module-level limiter", async () => {
 
   expect([await runHandler(mail, null), await runHandler(mail, null)]).toEqual(["sent", "sent"]);
 });
+
+test("each fake context has its own idempotency keys", async () => {
+  const order = workflow((_, ctx) => ctx.step("charge", (step) => step.idempotencyKey, {}));
+
+  expect(await runHandler(order, null)).not.toBe(await runHandler(order, null));
+});

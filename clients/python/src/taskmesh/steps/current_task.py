@@ -84,6 +84,8 @@ class CurrentTask:
 
     def __post_init__(self) -> None:
         self._link: Link | None = None
+        #: Replaces the ID in idempotency keys, because all fake contexts have the same one.
+        self._key_seed = ""
         #: Set for a task that runs without a mesh.
         self._local_steps: LocalSteps | None = None
         #: The latest progress, until the worker takes it.
@@ -118,7 +120,7 @@ class CurrentTask:
         """
         if self._link and (scope := step_scope.get()):
             retries = self._link.steps.log.with_prefix(RETRIED_PREFIX)
-            parts = self.id, scope.step, retries[-1][0] if retries else ""
+            parts = self._key_seed or self.id, scope.step, retries[-1][0] if retries else ""
         elif local := local_try.get():
             parts = local.steps.key_seed, local.name, ""
         else:

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import math
 
 from ...errors import NonRetryableError, RefusedError
 from ...gen import task_pb2 as pb
-from ...gen.steps_pb2 import Suspension
+from ...gen.steps_pb2 import STEP_KIND_RUN, ListTaskStepsRequest, Suspension
 from ...gen.task_service_pb2 import CancelTaskRequest
 from ..relatives import Relatives
 from ..run import UNDOABLE_GRACE_SECONDS, Run
-from ..step_log import RESERVED_PREFIX
+from ..step_log import FAILED_PREFIX, RESERVED_PREFIX, try_id
 from .child_waits import FAILED, FINISHED
 from .invocations import UNSTORED_ERRORS, child_suspension, has_lost_result, outcome_of
 from .names import child_step
 from .notices import add_notice
 from .tries import ENDED_PREFIX
-from .undo_record import INVOKED_PREFIX, ROLLBACK_PREFIX
+from .undo_record import INVOKED_PREFIX, ROLLBACK_PREFIX, ROLLED_BACK_PREFIX
 from .workflow_steps import WorkflowSteps
 
 #: The mesh wakes the task when a child finishes, but not when it suspends or a descendant finishes.
@@ -46,6 +47,10 @@ class ChildStopper:
         try:
             child = await self._relatives.get(id)
             if not child.status:
+                # The mesh retains a child, so only a scoped token can miss one that was submitted.
+                recorded = self._steps.children.children.values()
+                if any(one.id == id and one.is_confirmed for one in recorded):
+                    raise NonRetryableError("this worker's token cannot see it")
                 self._undos.on_cancelled(id)
                 return []
             step = child_step(child.type, id)
@@ -98,7 +103,10 @@ class ChildStopper:
     async def _settle(self, step: str, child: pb.Task, tree: list[pb.Task]) -> list[str]:
         log, tries, has_undo = self._log, self._steps.tries, self._undos.is_announced(step)
         if failed := [one.id for one in tree if one.rollback.state == "failed"]:
-            return [f"the rollback of child {id} failed, so retry it first" for id in failed]
+            return [
+                f"the rollback of child {id} failed, so first run `taskmesh retry {id}`"
+                for id in failed
+            ]
         outcome, history = outcome_of(child, child.type), tries.history(step)
         if isinstance(outcome, str) and has_undo and not history.final:
             await log.flush(log.append(step, outcome))
@@ -110,18 +118,51 @@ class ChildStopper:
         may_have_effect = isinstance(outcome, str) or any(map(_is_outcome_unknown, tree))
         if may_have_effect and has_undo:
             return self._undos.report_unknown(step, child.id, f"child {child.id} was interrupted")
-        if may_have_effect or (_is_cut_off(child) and child.history):
+        has_effects, can_continue = await self._inspect(child)
+        if may_have_effect or has_effects:
             add_notice(log, "unstopped-child", child.type)
-        has_ended = history.total and not history.used
-        if has_ended or isinstance(outcome, str):
-            return []
-        if child.status == pb.TASK_STATUS_DEAD and not history.final:
-            tries.add(step, outcome, is_final=True)
-        if history.final is None:
-            self._undos.on_cancelled(child.id)
-        elif not tries.is_handled(history.final.id):
-            log.mark(ENDED_PREFIX + history.final.id)  # A retry then replaces the child.
+        if not (isinstance(outcome, str) or self._undos.revival_marker(child.id)):
+            self._record_end(step, child, outcome, can_continue)
         return []
+
+    async def _inspect(self, child: pb.Task) -> tuple[bool, bool]:
+        """Whether it has work that nothing has undone, and whether a retry may continue it.
+
+        A step that has followed its last error may be a hand-written compensation.
+        """
+        request = ListTaskStepsRequest(id=child.id)
+        page = await self._run.read(lambda node: node.tasks.ListTaskSteps, request)
+        results = [one for one in page.steps if one.kind == STEP_KIND_RUN]
+        commits, failures = (
+            [one.finished_at_ms for one in records if not one.name.startswith("undo:")]
+            for records in (results, page.failures)
+        )
+        has_run = any(one.outcome != pb.ATTEMPT_OUTCOME_SUSPENDED for one in child.history)
+        has_worked = commits or (
+            _is_cut_off(child) and (failures or has_run or child.children.completed)
+        )
+        is_clear = not page.next_cursor and child.error.name != "ReplayDivergedError"
+        return (
+            bool(has_worked) and not child.HasField("rollback"),
+            is_clear and max(commits, default=0) <= max(failures, default=math.inf),
+        )
+
+    def _record_end(self, step: str, child: pb.Task, error: Exception, can_continue: bool) -> None:
+        """A retry continues a child that is marked as cancelled, and replaces any other."""
+        log, tries, is_dead = self._log, self._steps.tries, child.status == pb.TASK_STATUS_DEAD
+        history = tries.history(step)
+        failed_at = log.position_of(FAILED_PREFIX + try_id(step, history.total))
+        was_open = not history.final and self._undos.undone_at(f"cancelled:{child.id}") >= failed_at
+        if was_open and is_dead:
+            tries.add(step, error, is_final=True)
+        if history.final:
+            if tries.is_handled(history.final.id):
+                return
+            log.mark(ENDED_PREFIX + history.final.id)
+        elif not was_open and failed_at < log.last_position(ROLLED_BACK_PREFIX):
+            return
+        if can_continue if is_dead else was_open:
+            self._undos.on_cancelled(child.id)
 
 
 def _is_outcome_unknown(task: pb.Task) -> bool:

@@ -31,7 +31,7 @@ class UndoRecord:
     """Hold the run's lock."""
 
     def __init__(self, log: StepLog, fence: int) -> None:
-        self._log, self._fence = log, fence
+        self._log, self._fence, self.has_reported = log, fence, False
         finished_at = log.last_position(ROLLED_BACK_PREFIX)
         self.is_rolling_back = log.last_position(ROLLBACK_PREFIX) > finished_at
         since = self.settled_at = max(finished_at, log.last_position(RETRIED_PREFIX))
@@ -112,6 +112,7 @@ class UndoRecord:
             self._log.mark(_reversed_marker(step))
             return []
         self._log.mark(REPORTED_PREFIX + id)
+        self.has_reported = True
         return [f"{problem}, so check it, and reverse any effect"]
 
     def undone_marker(self, step: str) -> str:

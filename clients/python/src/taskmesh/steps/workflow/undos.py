@@ -154,7 +154,8 @@ class Undos:
             run.suspend(Suspension(rolled_back=True, snooze_ms=0))
         if more := len(problems[MAX_LISTED_PROBLEMS:]):
             problems[MAX_LISTED_PROBLEMS:] = [f"and {more} more"]
-        remedy = f"To continue the rollback, run `taskmesh retry {run.assigned.task_id}`"
+        caveat = "confirm any reversal and " if self._record.has_reported else ""
+        remedy = f"To {caveat}continue the rollback, run `taskmesh retry {run.assigned.task_id}`"
         run.abort(UndoFailedError(f"{'; '.join(problems)}. {remedy}"))
 
 

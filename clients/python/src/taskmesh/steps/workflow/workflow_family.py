@@ -150,6 +150,8 @@ class WorkflowFamily(Family[Site]):
         while log.has(FAILED_PREFIX + try_id(name, total + 1)):
             total += 1
         ended_at = log.position_of(ENDED_PREFIX + (id := try_id(name, total)))
+        if self._undos.undone_at(f"cancelled:{child.id}") > log.position_of(FAILED_PREFIX + id):
+            return False
         is_retried = ended_at < log.last_rerun or not tries.is_handled(id)
         return 0 <= ended_at < self._rolled_back_at and is_retried and not log.has(name)
 
@@ -308,7 +310,7 @@ class WorkflowFamily(Family[Site]):
         response = await self._send(connection, task)
         if marker := self._undos.revival_marker(task.id):
             if response.task.id == task.id and not response.created:
-                await run.connection.background.arun(self._revive(task.id))
+                await run.connection.background.arun(self._revive(response.task))
             self._log.mark(marker)
         with self._run.lock:
             self._record.add(site.identity, Child(origin, response.task.id or task.id, True))
@@ -340,9 +342,12 @@ class WorkflowFamily(Family[Site]):
             while self._is_undone(task.type, task.id):
                 self._make_child(task, f"again {task.id}")
 
-    async def _revive(self, id: str) -> None:
+    async def _revive(self, child: Any) -> None:
         """Unlike a new child, it keeps its steps and their keys."""
-        request = RetryTaskRequest(id=id, dependents=True)
+        request = RetryTaskRequest(
+            id=child.id, dependents=True, parent_fence=self._run.assigned.fence
+        )
+        request.failed = child.error.name == "UnstorableResultError"
         await self._run.change(lambda node: node.tasks.RetryTask, request, "not_retryable")
 
     async def _record_first(self, task: SubmitTaskRequest, site: Site, origin: Origin) -> None:

@@ -101,7 +101,11 @@ class WorkflowSteps(Steps[NextTry | FinalError]):
 
     def stop_unstored(self, cause: str) -> NoReturn:
         command = f"taskmesh retry {self._run.assigned.task_id} --failed"
-        message = f"{cause}. The step has taken effect. To run it again, run `{command}`"
+        effect = ". The step has taken effect"  # A child's error has the same advice.
+        message = (
+            f"{cause.partition(effect)[0]}{effect}. If it has an undo, reverse it yourself, "
+            f"because it gets a new key. To run it again, run `{command}`"
+        )
         self._run.abort(UnstorableResultError(message))
 
     async def _commit(self, name: str, value: Any, annotation: Any, ms: int, mode: Mode) -> Write:
