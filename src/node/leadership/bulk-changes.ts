@@ -69,8 +69,7 @@ export class BulkChanges {
       { ...request, limit, cursor },
       changeable,
     );
-    const successors = await changes.successorsOf(action === TaskAction.RETRY ? found : []);
-    const ids = found.filter((id) => !successors.has(id));
+    const ids = action === TaskAction.RETRY ? await changes.withoutRejectedRetries(found) : found;
     // The next cursor is stored with the operation, so that a repeated call gets the same one.
     const note = Buffer.from(pass ? `${nextCursor} ${ids.length}` : nextCursor);
     const propose = (plan?: RetryPlan): ReturnType<typeof operations.run> =>

@@ -20,6 +20,8 @@ import { definitionOf, type RunState } from "../../queue/redis/records/run-state
 import { FIELD, inputContext } from "../../security/encryption/cipher.js";
 import type { KnownOperation } from "../../queue/state/operation-table.js";
 import { checkFromStep } from "../../queue/task/step-rules.js";
+import { rolledBackParents } from "../reads/rolled-back-parents.js";
+import { discardsRollback, readRecords } from "../reads/step-listing.js";
 import { asUnavailable } from "../reads/task-reads.js";
 import type { LeadershipTracker } from "../context/leadership-tracker.js";
 import { requireVersion5 } from "../../contract/input/mesh-versions.js";
@@ -76,22 +78,68 @@ export class TaskChanges {
     return task ?? this.#reject({ action: "cancel", id }, response);
   }
 
-  /** @throws QueueError "not_found", "not_retryable", or an operation's rejection */
+  /** @throws QueueError "not_found", "not_retryable", "already_ended", or an operation's rejection */
   async retry(
-    { id, operation, fromStep, dependents }: RetryTaskRequest,
+    request: RetryTaskRequest,
     family: Pick<RetryCommand, "descendantsReadAt" | "failed"> = {},
   ): Promise<Task> {
+    const { id, operation, fromStep, dependents } = request;
     const { operations } = this.#options.leadership.requireLeader();
     if (fromStep !== undefined) {
       requireVersion5(this.#options.version(), "fromStep");
       checkFromStep(fromStep, dependents);
     }
-    const successor = (await this.successorsOf([id])).get(id);
+    const states = await this.#read((reader) => reader.getStates([id]));
+    const successor = (await this.#successorsOf(states)).get(id);
+    // No read may follow this check, or the parent's rollback could overtake the retry.
+    await this.checkParent(request);
     const { known } = await (successor === undefined
       ? operations.run(operation, this.retryCommand([id], false, { ...family, fromStep }))
       : operations.reject(operation, supersededError(id, successor)));
     const response = await this.responseTo(known);
     return response.task ?? this.#reject({ action: "retry", id, fromStep }, response);
+  }
+
+  /**
+   * Rejects the retry of a child that only its parent's running attempt may restart. Redis cannot decide this,
+   * because a replay of the log may lack the parent.
+   * @throws QueueError "not_retryable", "already_ended", or an operation's rejection
+   */
+  async checkParent(request: RetryTaskRequest): Promise<void> {
+    const { id, operation, parentFence } = request;
+    const { operations, submissions } = this.#options.leadership.requireLeader();
+    const state = await this.#stateOf(id);
+    if (state?.options.parent === undefined) return;
+    const rejection =
+      parentFence === undefined
+        ? await this.#rolledBackError(request, state)
+        : submissions.staleFenceError(state.options.parent, parentFence);
+    if (rejection !== undefined) await operations.reject(operation, rejection);
+  }
+
+  async #rolledBackError(
+    { id, fromStep }: RetryTaskRequest,
+    state: RunState,
+  ): Promise<QueueError | undefined> {
+    const parent = (await this.#read((reader) => rolledBackParents(reader, [[id, state]]))).get(id);
+    if (parent === undefined) return undefined;
+    if (state.options.rollback?.isActive === true) {
+      if (fromStep === undefined) return undefined;
+      const records = await this.#read((reader) => readRecords(reader, id));
+      if (!discardsRollback(records, { id, fromStep, includesNested: true })) return undefined;
+    }
+    const message = `task ${id} cannot be retried, because ${parent.advice}`;
+    return new QueueError("not_retryable", message, { field: "parent" });
+  }
+
+  /** Omits the tasks whose plain retry the leader would reject. @throws QueueError "redis_unavailable" */
+  async withoutRejectedRetries(ids: readonly string[]): Promise<readonly string[]> {
+    if (ids.length === 0) return ids;
+    const states = await this.#read((reader) => reader.getStates(ids));
+    const successors = await this.#successorsOf(states);
+    const forward = [...states].filter(([, { options }]) => options.rollback?.isActive !== true);
+    const parents = await this.#read((reader) => rolledBackParents(reader, forward));
+    return ids.filter((id) => !successors.has(id) && !parents.has(id));
   }
 
   /** @throws QueueError "invalid_field", "not_found", "not_editable", "already_ended", "redis_unavailable" */
@@ -182,11 +230,10 @@ export class TaskChanges {
    * task's work with older data. Redis itself rejects that for tasks from mesh version 5 on.
    * @throws QueueError "redis_unavailable"
    */
-  async successorsOf(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {
+  async #successorsOf(states: ReadonlyMap<string, RunState>): Promise<ReadonlyMap<string, string>> {
     const successors = new Map<string, string>();
-    if (ids.length === 0) return successors;
     await this.#read(async (reader) => {
-      const lookups = Array.from(await reader.getStates(ids), async ([id, state]) => {
+      const lookups = Array.from(states, async ([id, state]) => {
         const { debounce, queue, type } = definitionOf(state);
         if (debounce === undefined || !FAILED_STATUSES.includes(state.status)) return;
         if (state.options.rollback?.isActive === true) return;

@@ -10,7 +10,7 @@ import {
   StepKind,
   StepStatus,
 } from "../../gen/mesh/v1/steps.js";
-import { type FinalError, finalErrorsOf } from "../../queue/state/step-markers.js";
+import { type FinalError, finalErrorsOf, MARKER } from "../../queue/state/step-markers.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
 
 const FAILED_MARKER = new RegExp(`^${RESERVED_STEP_PREFIX}failed:\\d+:`);
@@ -87,6 +87,12 @@ function unusedKeys(records: readonly Step[]): ReadonlySet<string> {
   const positions: unknown = JSON.parse(records.findLast(isUnusedMarker)?.value ?? "[]");
   const listed = new Set<unknown>(Array.isArray(positions) ? positions : []);
   return new Set(records.filter((_, position) => listed.has(position)).map(keyOf));
+}
+
+/** Whether a retry from a step discards the start of the last rollback. @throws QueueError "invalid_field" */
+export function discardsRollback(records: readonly Step[], preview: RetryPreview): boolean {
+  const start = records.findLast(({ name }) => name.startsWith(MARKER.rollback));
+  return start !== undefined && discardedKeys(records, preview).has(keyOf(start));
 }
 
 /** Follows `first_position` in client-commands.lua. Received events are kept. */

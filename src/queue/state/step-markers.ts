@@ -7,6 +7,7 @@ import { type Step, StepKind } from "../../gen/mesh/v1/steps.js";
 export const MARKER = {
   backoff: `${RESERVED_STEP_PREFIX}backoff:`,
   child: `${RESERVED_STEP_PREFIX}child:`,
+  invoked: `${RESERVED_STEP_PREFIX}invoked:`,
   late: `${RESERVED_STEP_PREFIX}late:`,
   rerun: `${RESERVED_STEP_PREFIX}rerun:`,
   rolledBack: `${RESERVED_STEP_PREFIX}rolled-back:`,
@@ -22,6 +23,7 @@ const TRY_MARKER = new RegExp(
 const PHASES = [MARKER.rollback, MARKER.rolledBack, MARKER.rerun];
 
 type StepName = Pick<Step, "kind" | "name">;
+type ChildTest = (child: { readonly type: string; readonly id: string }) => boolean;
 
 /** The error after which a step stopped retrying. */
 export interface FinalError {
@@ -67,9 +69,7 @@ function enterPhase(phase: string, markers: Set<string>): void {
 }
 
 /** Tests whether a rollback has stopped or undone an invoked child. Only the handler may start it again. */
-export function undoneChildrenOf(
-  records: readonly StepName[],
-): (child: { readonly type: string; readonly id: string }) => boolean {
+export function undoneChildrenOf(records: readonly StepName[]): ChildTest {
   const subjects = new Set(
     records
       .filter(({ kind, name }) => kind === StepKind.RUN && name.startsWith(MARKER.undone))
@@ -77,6 +77,15 @@ export function undoneChildrenOf(
   );
   return ({ type, id }) =>
     subjects.has(`cancelled:${id}`) || subjects.has(markedName(childStepOf(type, id)));
+}
+
+/** Also matches the other children that were invoked before a rollback, such as the one whose death caused it. */
+export function rolledBackChildrenOf(records: readonly StepName[]): ChildTest {
+  const names = records.flatMap(({ kind, name }) => (kind === StepKind.RUN ? name : []));
+  const rollbackAt = names.findLastIndex((name) => name.startsWith(MARKER.rollback));
+  const earlier = new Set(names.slice(0, rollbackAt + 1));
+  const isUndone = undoneChildrenOf(records);
+  return (child) => earlier.has(MARKER.invoked + child.id) || isUndone(child);
 }
 
 /** Whether a worker that predates undos would misread a task with this record. */

@@ -6,6 +6,7 @@ import { credentials, Metadata } from "@grpc/grpc-js";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import type { AttentionJson } from "../../../src/contract/resources/attention.js";
 import type { StepPageJson } from "../../../src/contract/resources/step.js";
+import type { WhyJson } from "../../../src/contract/resources/why.js";
 import type { TaskToRun } from "../../../src/gen/mesh/v1/external_worker_service.js";
 import {
   type ListTaskStepsResponse,
@@ -484,12 +485,68 @@ test("a child that requires its parent's attempt is not created after it", async
   expect(await mesh.http.waitUntilFinished(run.taskId)).toMatchObject({ children: { total: 2 } });
 });
 
+function restartChild({ fence: parentFence }: TaskToRun, id: string): Promise<unknown> {
+  return call(tokens.admin, (metadata, done) =>
+    client.retryTask({ id, dependents: true, parentFence }, metadata, done),
+  );
+}
+
+async function expectLeftTo(parent: TaskToRun, child: string, query = ""): Promise<void> {
+  const { body } = await mesh.http.call("POST", `/tasks/${child}/retry?${query}`);
+  expect(body).toMatchObject({ code: "not_retryable" });
+  expect(JSON.stringify(body)).toContain(`the parent, ${parent.taskId}`);
+}
+
+test("after its parent's rollback, a retry of an invoked child can only finish its own", async () => {
+  const run = await startTask();
+  const child = await submitChild(run, { queue: "orders", maxAttempts: 1 });
+  const plain = await submitChild(run, { queue: "mail", deadlineMs: 1 });
+  const retryAll = (...ids: string[]) => mesh.http.expectOk("POST", "/dead-letters/retry", { ids });
+  const advisedCommands = async () => {
+    const { reasons } = await mesh.http.expectOk<WhyJson>("GET", `/tasks/${child}/why`);
+    return reasons.flatMap(({ command }) => command ?? []);
+  };
+  const failUndo = async () => {
+    await failStep(await nextRun(), "undo:charge");
+    await mesh.http.waitUntilFinished(child);
+  };
+  await declareUndo(run);
+  await recordSteps(run, [{ name: `taskmesh:invoked:${child}` }]);
+  suspend(run, { snoozeMs: 3_600_000 });
+  const childRun = await nextRun();
+  await declareUndo(childRun);
+  await failStep(childRun, "ship");
+  await failUndo();
+  await mesh.http.expectOk("DELETE", `/tasks/${run.taskId}`);
+  suspend(await nextRun(), { rolledBack: true, snoozeMs: 0 });
+  for (const id of [run.taskId, plain]) await mesh.http.waitUntilFinished(id);
+
+  expect(await advisedCommands()).toEqual([`taskmesh retry ${child}`]);
+  await expectLeftTo(run, child, "fromStep=charge");
+  for (const query of ["", "fromStep=undo:charge"]) {
+    await mesh.http.expectOk("POST", `/tasks/${child}/retry?${query}`);
+    await failUndo();
+  }
+  expect(await retryAll(child)).toMatchObject({ ids: [child] });
+  suspend(await nextRun(), { rolledBack: true, snoozeMs: 0 });
+  await mesh.http.waitUntilFinished(child);
+
+  expect(await advisedCommands()).toEqual([`taskmesh retry ${run.taskId}`]);
+  for (const query of ["", "failed=true"]) await expectLeftTo(run, child, query);
+  expect(await retryAll(child, plain)).toMatchObject({ ids: [plain] });
+
+  await mesh.http.expectOk("POST", `/tasks/${run.taskId}/retry`);
+  await complete(await nextRun());
+  await expectLeftTo(run, child);
+  expect(await advisedCommands()).toEqual([]);
+});
+
 test.each([
   [true, "cancelled"],
   [true, "child:order"],
   [false, "cancelled"],
 ])(
-  "a stopped child is restored only by its own retry (descendants: %s, marker: %s)",
+  "a stopped child is restored only by its parent (descendants: %s, marker: %s)",
   async (descendants, marker) => {
     const run = await startTask();
     await declareUndo(run);
@@ -512,7 +569,11 @@ test.each([
       "cancelled",
     ]);
 
-    await mesh.http.expectOk("POST", `/tasks/${child}/retry?dependents=true`);
+    await expectLeftTo(run, child, "dependents=true");
+    await expect(restartChild(run, child)).rejects.toThrow("has no running attempt");
+    expect(await statusesOf(child, grandchild)).toEqual(["cancelled", "cancelled"]);
+
+    await restartChild(retried, child);
     expect(await statusesOf(child, grandchild)).toEqual(["pending", "pending"]);
     await complete(retried);
   },

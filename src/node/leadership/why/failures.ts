@@ -5,6 +5,7 @@ import type { Reason } from "../../../gen/mesh/v1/task_why.js";
 import { DIVERGED_ERROR } from "../../../queue/task/attempt-ending.js";
 import type { FinalError } from "../../../queue/state/step-markers.js";
 import { listText, reason } from "../../../queue/why/reason.js";
+import type { RolledBackParent } from "../../reads/rolled-back-parents.js";
 
 const DEATH_MESSAGES: Readonly<Record<DeathReason, string>> = {
   deadline_exceeded: "its deadline passed before it completed",
@@ -18,8 +19,8 @@ const DEATH_MESSAGES: Readonly<Record<DeathReason, string>> = {
 const HANDLED_MESSAGE =
   "other steps ran after the error: if a catch block reversed an earlier step, retry with --from-step and that step instead; if it reversed a child's work, submit a new task";
 
-const ROLLED_BACK_MESSAGE =
-  "its undos have run, and a retry runs the undone steps again: if other steps or children used their results, add --from-step and the first undone step";
+const UNDONE_MESSAGE = "its undos have run";
+const ROLLED_BACK_MESSAGE = `${UNDONE_MESSAGE}, and a retry runs the undone steps again: if other steps or children used their results, add --from-step and the first undone step`;
 
 /** The SDKs raise these between steps, with the remedy in the message. */
 const REPLAY_ERRORS = new Set([DIVERGED_ERROR, "StaleResultError", "UnstorableResultError"]);
@@ -81,6 +82,22 @@ export function rollbackReasons({ id, rollback }: Task): Reason[] {
     ];
   const message = `it ${cause}, but some of its steps are not undone: a retry continues the rollback, and leaves it ${status}`;
   return [reason("undo_failed", message, { command: `taskmesh retry ${id}` })];
+}
+
+/** Replaces the advice to retry a child, which the mesh would reject. */
+export function deferToParent(
+  reasons: readonly Reason[],
+  { id, advice, isRetryable }: RolledBackParent,
+): Reason[] {
+  const causes = reasons
+    .filter(({ code }) => code !== "error_handled")
+    .map((one) =>
+      one.code === "rolled_back"
+        ? reason(one.code, UNDONE_MESSAGE)
+        : { ...one, command: undefined },
+    );
+  const command = isRetryable ? `taskmesh retry ${id}` : undefined;
+  return [...causes, reason("parent_rolled_back", advice, { taskIds: [id], command })];
 }
 
 function failedStepsText(names: readonly string[]): string {

@@ -21,7 +21,8 @@ import type { NodeContext } from "../../context/node-context.js";
 import { readCurrent } from "../../reads/catch-up.js";
 import { unlessUnavailable } from "../../reads/task-reads.js";
 import { explainAttempts } from "./attempts.js";
-import { explainDeath, type FailureContext, rollbackReasons } from "./failures.js";
+import { deferToParent, explainDeath, type FailureContext, rollbackReasons } from "./failures.js";
+import { type RolledBackParent, rolledBackParents } from "../../reads/rolled-back-parents.js";
 import { readFinalErrors } from "../../reads/step-listing.js";
 import { VERSION_7 } from "../../../contract/input/mesh-versions.js";
 
@@ -81,10 +82,12 @@ export class TaskExplainer {
     const reasons = isWaiting
       ? leader.waitReasons.of(task, context)
       : [...stateReasons(task, attempts, finishingEntry, failure), ...ownerProblems];
+    const ownReasons = [...reasons, ...rollbackReasons(task)];
+    const parent = await unlessUnavailable(this.#rolledBackParent(task));
     return {
       ...{ id, status, queue, attempts },
       ...(externalId !== undefined && { type, externalId }),
-      reasons: [...reasons, ...rollbackReasons(task)],
+      reasons: parent === undefined ? ownReasons : deferToParent(ownReasons, parent),
       leaderId: nodeId,
       term,
       commitIndex: commit,
@@ -97,6 +100,12 @@ export class TaskExplainer {
     const { redis, machine } = this.#node;
     const errors = await readFinalErrors(redis.reader, id);
     return { errors, canRetryFailed: machine.version.active >= VERSION_7 };
+  }
+
+  async #rolledBackParent({ id, status, rollback }: Task): Promise<RolledBackParent | undefined> {
+    if (!isTerminal(status) || rollback?.state === "failed") return undefined;
+    const { reader } = this.#node.redis;
+    return (await rolledBackParents(reader, await reader.getStates([id]))).get(id);
   }
 
   async #acceptance(id: string): Promise<AcceptedWhy | undefined> {

@@ -28,11 +28,19 @@ function requiresAttempt(item: SubmitTaskRequest): boolean {
 
 /** The rejection of an item whose required attempt has ended in the committed log. */
 export function endedAttemptError(
-  { table, committedLog, speculativeState }: ParentAttemptParts,
+  parts: ParentAttemptParts,
   item: SubmitTaskRequest | undefined,
 ): QueueError | undefined {
   if (item === undefined || !requiresAttempt(item)) return undefined;
-  const { parent, parentFence = 0 } = item;
+  return staleFenceError(parts, item.parent, item.parentFence ?? 0);
+}
+
+/** Undefined if the fence is that of the parent's running attempt. */
+export function staleFenceError(
+  { table, committedLog, speculativeState }: ParentAttemptParts,
+  parent: string,
+  parentFence: number,
+): QueueError | undefined {
   // A quorum of followers, and so the worker, can be ahead of the leader's table.
   const isAhead = parentFence > committedLog.appliedIndex();
   const fence = isAhead ? speculativeState.claimedAt(parent) : table.get(parent)?.fence;

@@ -45,6 +45,7 @@ import {
   ChildWithdrawn,
   endedAttemptError,
   type ParentAttemptParts,
+  staleFenceError,
 } from "./parent-attempts.js";
 import type { WholeSubmit } from "../scheduler/outgoing-commands.js";
 import {
@@ -325,6 +326,10 @@ export class Submissions {
   async define(submitted: SubmitTaskRequest): Promise<TaskDefinition> {
     await this.#parts.types.waitForWorkers([submitted]);
     return this.#define(submitted, this.#parts.now());
+  }
+
+  staleFenceError(parent: string, fence: number): QueueError | undefined {
+    return staleFenceError(this.#parts, parent, fence);
   }
 
   /** @throws QueueError "invalid_field" */
