@@ -1,8 +1,11 @@
-// What the CLI and the dashboard show before a retry from a step.
+// What the CLI and the dashboard show before a retry.
 import type { StepPageJson } from "./resources/step.js";
 
 export const COMPENSATION_WARNING =
   "This runs no undos. If one of them reversed an earlier step in a catch block, retry from that earlier step.";
+
+export const REVERSAL_WARNING =
+  "if the error asks you to reverse an effect, do that first, because the retry counts it as reversed";
 
 /**
  * The committed steps, sleeps and waits that a retry would discard. Undefined if the node cannot preview a retry.

@@ -426,12 +426,13 @@ test("a failed undo needs attention, and a retry ends with the original error", 
   await declareUndo(first);
   await failStep(first, "ship");
   await failStep(await nextRun(), "undo:charge");
-  await waitFor("the undo is reported", async () => {
+  const problem = await waitFor("the undo is reported", async () => {
     const { problems } = await mesh.http.expectOk<AttentionJson>("GET", "/attention");
-    return problems.some(({ kind, taskId }) => kind === "failed-undo" && taskId === id);
+    return problems.find(({ kind, taskId }) => kind === "failed-undo" && taskId === id);
   });
+  expect(problem.message).toContain("the retry counts it as reversed");
   expect(await output("why", id)).toMatch(
-    new RegExp(`"undo:charge" failed.*taskmesh retry ${id}\n`, "s"),
+    new RegExp(`"undo:charge" failed.*counts it as reversed.*taskmesh retry ${id}\n`, "s"),
   );
 
   await mesh.http.expectOk("POST", `/tasks/${id}/retry`);
@@ -441,7 +442,7 @@ test("a failed undo needs attention, and a retry ends with the original error", 
 
   expect((await mesh.http.waitUntilFinished(id)).status).toBe("dead");
   expect(await output("task", id)).toMatch(
-    /at ship.*step "ship" failed: declined.*its undos have run/s,
+    /at ship.*step "ship" failed: declined.*its undos have run.*only its response was lost/s,
   );
 });
 

@@ -2,6 +2,7 @@
 import { commonMessage, jobNamesText } from "../../../contract/error-groups.js";
 import type { ProblemKind } from "../../../contract/resources/attention.js";
 import { failedRuns } from "../../../contract/resources/schedule.js";
+import { REVERSAL_WARNING } from "../../../contract/retry-preview.js";
 import type { QueueSummary, WorkProblem } from "../../../gen/mesh/v1/attention.js";
 import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { TaskReader } from "../../../queue/redis/reader.js";
@@ -159,7 +160,7 @@ export async function deadTaskProblems(
   const problems = [
     ...undos.describe(
       (group) =>
-        `${subjectOf(group)} in queue ${group.queue} could not undo all steps: fix the cause, and retry to finish the rollback`,
+        `${subjectOf(group)} in queue ${group.queue} could not undo all steps: fix the cause, and retry to finish the rollback; ${REVERSAL_WARNING}`,
     ),
     ...errors.describe((group) => `${subjectOf(group)} died with ${group.message}`).filter(isNew),
     ...schedulers.describe(

@@ -1,5 +1,6 @@
 // Explains why a task is dead or rolling back, and gives the command that continues it.
 import { deathReason, type DeathReason } from "../../../contract/resources/task.js";
+import { REVERSAL_WARNING } from "../../../contract/retry-preview.js";
 import { type Task, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { Reason } from "../../../gen/mesh/v1/task_why.js";
 import { DIVERGED_ERROR } from "../../../queue/task/attempt-ending.js";
@@ -19,8 +20,9 @@ const DEATH_MESSAGES: Readonly<Record<DeathReason, string>> = {
 const HANDLED_MESSAGE =
   "other steps ran after the error: if a catch block reversed an earlier step, retry with --from-step and that step instead; if it reversed a child's work, submit a new task";
 
-const UNDONE_MESSAGE = "its undos have run";
-const ROLLED_BACK_MESSAGE = `${UNDONE_MESSAGE}, and a retry runs the undone steps again: if other steps or children used their results, add --from-step and the first undone step`;
+const UNDONE_MESSAGE =
+  "its undos have run, but none runs for a step that failed, which may have taken effect if only its response was lost";
+const ROLLED_BACK_MESSAGE = `${UNDONE_MESSAGE}; a retry runs the undone steps again: if other steps or children used their results, add --from-step and the first undone step`;
 
 /** The SDKs raise these between steps, with the remedy in the message. */
 const REPLAY_ERRORS = new Set([DIVERGED_ERROR, "StaleResultError", "UnstorableResultError"]);
@@ -80,7 +82,7 @@ export function rollbackReasons({ id, rollback }: Task): Reason[] {
         `it ${cause} and is rolling back: it becomes ${status} once its undos have run`,
       ),
     ];
-  const message = `it ${cause}, but some of its steps are not undone: a retry continues the rollback, and leaves it ${status}`;
+  const message = `it ${cause}, but some of its steps are not undone: a retry continues the rollback, and leaves it ${status}; ${REVERSAL_WARNING}`;
   return [reason("undo_failed", message, { command: `taskmesh retry ${id}` })];
 }
 
