@@ -446,6 +446,21 @@ test("a failed undo needs attention, and a retry ends with the original error", 
   );
 });
 
+test("a retry from a step warns if it abandons a failed rollback", async () => {
+  const run = await startTask();
+  const retryFrom = (...args: string[]) => output("retry", run.taskId, "--from-step", ...args);
+  const warning = /abandons the failed rollback.*new idempotency keys/;
+  await declareUndo(run);
+  await failStep(run, "ship");
+  await failStep(await nextRun(), "undo:charge");
+  await mesh.http.waitUntilFinished(run.taskId);
+
+  expect(await retryFrom("undo:charge", "--dry-run")).not.toMatch(warning);
+  expect(await retryFrom("ship", "--dry-run")).toMatch(warning);
+  expect(await retryFrom("charge")).toMatch(warning);
+  expect((await complete(await nextRun())).status).toBe("completed");
+});
+
 test("a scoped token retries failed steps and only the dead children in its queues", async () => {
   const run = await startTask();
   const own = await submitChild(run, { queue: "orders", deadlineMs: 1 });

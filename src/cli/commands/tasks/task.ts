@@ -7,7 +7,12 @@ import type {
   TaskResultsJson,
 } from "../../../contract/resources/task.js";
 import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
-import { COMPENSATION_WARNING, discardedSteps } from "../../../contract/retry-preview.js";
+import {
+  ABANDONMENT_WARNING,
+  abandonsRollback,
+  COMPENSATION_WARNING,
+  discardedSteps,
+} from "../../../contract/retry-preview.js";
 import { queryStringOf, textOf, objectsOf } from "../../../tooling/gateway-client.js";
 import {
   clientCommand,
@@ -109,38 +114,51 @@ export function retryCommand(): Command {
 async function retry(id: string, options: RetryOptions): Promise<void> {
   const { dependents, failed, fromStep } = options;
   // An older gateway has no preview, and the retry reports any other error itself.
-  const discarded =
+  const preview =
     fromStep === undefined || options.json === true
       ? undefined
-      : await readDiscarded(id, fromStep, options).catch(() => undefined);
+      : await readPreview(id, fromStep, options).catch(() => undefined);
   const path = `/retry${queryStringOf({ dependents: dependents && "true", failed: failed && "true", fromStep })}`;
   const task = await callTask<TaskJson>(options, id, path, { method: "POST" });
   printStatus(options, task);
-  if (discarded !== undefined) printLines(discardLines("discarded", discarded));
+  if (preview !== undefined) printLines(discardLines("discarded", preview));
 }
 
 async function previewRetry(id: string, options: RetryOptions): Promise<void> {
   if (options.fromStep === undefined) throw usageError("--dry-run requires --from-step");
-  const discarded = await readDiscarded(id, options.fromStep, options);
-  if (discarded === undefined)
+  const preview = await readPreview(id, options.fromStep, options);
+  if (preview === undefined)
     throw usageError("--dry-run is not supported by this mesh: upgrade every node");
-  printOutput(options, { discarded }, () => discardLines("would discard", discarded));
+  printOutput(options, preview, () => discardLines("would discard", preview));
 }
 
-function readDiscarded(
+interface RetryPreview {
+  readonly discarded: readonly string[];
+  readonly warning: string | undefined;
+}
+
+async function readPreview(
   id: string,
   fromStep: string,
   options: ClientOptions,
-): Promise<string[] | undefined> {
-  return discardedSteps(fromStep, (query) => callTask(options, id, `/steps${query}`));
+): Promise<RetryPreview | undefined> {
+  const discarded = await discardedSteps(fromStep, (query) =>
+    callTask(options, id, `/steps${query}`),
+  );
+  if (discarded === undefined) return undefined;
+  const { rollback } = await callTask<TaskJson>(options, id, "");
+  const warning = abandonsRollback(rollback, fromStep, discarded) ? ABANDONMENT_WARNING : undefined;
+  return { discarded, warning };
 }
 
-function discardLines(verb: string, names: readonly string[]): string[] {
-  if (names.length === 0) return [`${verb} no committed steps`];
+function discardLines(verb: string, { discarded, warning }: RetryPreview): string[] {
+  const warnings = warning === undefined ? [] : [paint("yellow", warning)];
+  if (discarded.length === 0) return [`${verb} no committed steps`, ...warnings];
   return [
     `${verb} these committed steps:`,
-    ...names.map((name) => `  ${textOf(name)}`),
+    ...discarded.map((name) => `  ${textOf(name)}`),
     COMPENSATION_WARNING,
+    ...warnings,
   ];
 }
 

@@ -4,7 +4,12 @@ import type { ComponentChildren } from "preact";
 import type { TaskPage } from "../../../contract/resources/responses.js";
 import type { StepFailureJson, StepJson, StepPageJson } from "../../../contract/resources/step.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import { COMPENSATION_WARNING, discardedSteps } from "../../../contract/retry-preview.js";
+import {
+  ABANDONMENT_WARNING,
+  abandonsRollback,
+  COMPENSATION_WARNING,
+  discardedSteps,
+} from "../../../contract/retry-preview.js";
 import { formatClock, formatSpan } from "../../components/age.js";
 import { requestConfirmation, runAndNotify, showError } from "../../components/confirm.js";
 import { formatNumber } from "../../components/figure.js";
@@ -172,10 +177,7 @@ async function retryFrom({ id, rollback }: TaskJson, step: string): Promise<void
   const warning = items?.length
     ? ` The committed steps below are discarded. ${COMPENSATION_WARNING}`
     : "";
-  const abandonment =
-    rollback?.state === "failed" && !step.startsWith("undo:")
-      ? " Its unfinished rollback is abandoned."
-      : "";
+  const abandonment = abandonsRollback(rollback, step, items) ? ` ${ABANDONMENT_WARNING}` : "";
   const isConfirmed = await requestConfirmation({
     title: `Retry from "${step}"?`,
     consequence: `The task runs again from this step.${abandonment} Children and received events are kept.${warning}`,
