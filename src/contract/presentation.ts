@@ -3,6 +3,7 @@ import type { AttemptJson, TaskJson } from "./resources/task.js";
 
 /** The filter parameters of `GET /tasks`. */
 export const TASK_FILTERS = [
+  "id",
   "status",
   "type",
   "queue",

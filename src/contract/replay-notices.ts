@@ -16,7 +16,7 @@ const MESSAGES = {
   "undone-result": (step: string): string =>
     `Step ${step} returned the same result that a rollback had undone, so its effect may not have happened again. Check the effect, and use the idempotency key that the SDK gives the step.`,
   "unstopped-child": (type: string): string =>
-    `An invoked child of type ${type} was running or had completed when its parent rolled back, and nothing undid it. Check its effect, and give the invoke an undo.`,
+    `An invoked child of type ${type} may have taken effect, and its parent's rollback did not undo it. List this task's children with "taskmesh tasks --parent ID" and check their effects. If any undos are missing, give the invoke and the child's steps undos.`,
   "unconfirmed-step": (step: string): string =>
     `A rollback ended the tries of step ${step}, so it has no result to undo. If only a response was lost, the step has taken effect. Check it.`,
 };

@@ -63,6 +63,8 @@ export const SEARCH_LIMITS = {
   textLength: 256,
   /** Statuses, types, queues or nodes in one filter. */
   values: 20,
+  /** Task IDs in the `id` filter, which must fit in a URL. */
+  filterIds: 100,
   /** Task IDs per call, and tasks changed per call. */
   ids: 1_000,
 } as const;

@@ -391,6 +391,9 @@ async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise
   if (ids === undefined && parsed.filter === undefined) {
     throw invalidField("filter", "send ids or a filter; {} matches every task");
   }
+  if (ids !== undefined && parsed.filter?.id !== undefined) {
+    throw invalidField("ids", "cannot be combined with filter.id: choose one");
+  }
   if (descendants === true && parsed.action !== "cancel") {
     throw invalidField("descendants", DESCENDANTS_RULE);
   }

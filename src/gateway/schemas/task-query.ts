@@ -19,8 +19,8 @@ const jobText = z.string().min(1).max(TRANSACTION_LIMITS.externalIdLength);
 const searchText = plainText(SEARCH_LIMITS.textLength);
 
 /** Accepts an array or comma-separated text. Errors name the field, not an index in it. */
-function listOf<T>(value: z.ZodType<T>, split = splitList) {
-  const list = z.array(value).min(1).max(SEARCH_LIMITS.values);
+function listOf<T>(value: z.ZodType<T>, split = splitList, max: number = SEARCH_LIMITS.values) {
+  const list = z.array(value).min(1).max(max);
   return z
     .unknown()
     .transform((input, context) => {
@@ -56,6 +56,9 @@ export const pastTime = z.string().transform((text, context) => {
 
 /** The filters that every task listing accepts. */
 const filterFields = {
+  id: listOf(plainText(64), splitList, SEARCH_LIMITS.filterIds)
+    .describe("Filter by task IDs.")
+    .optional(),
   type: types.describe("Filter by types.").optional(),
   queue: listOf(name).describe("Filter by queues.").optional(),
   worker: listOf(workerId)
@@ -129,7 +132,7 @@ function listRequestOf(parsed: z.output<typeof listQuery>): ListTasksRequest {
 /** @param ids restricts the filter to these tasks; empty means any */
 export function filterOf(
   parsed: z.output<typeof filterBody>,
-  ids: readonly string[] = [],
+  ids: readonly string[] = parsed.id ?? [],
 ): TaskFilter {
   return {
     statuses: (parsed.status ?? []).map((statusName) => statusByName[statusName]),

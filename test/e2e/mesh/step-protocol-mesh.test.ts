@@ -336,7 +336,9 @@ test("the notices of finished tasks are shown with their remedies", async () => 
   const cancelled = await startTask();
   await recordSteps(cancelled, [{ name: "taskmesh:notice:unstopped-child:ship" }]);
   await mesh.http.expectOk("DELETE", `/tasks/${cancelled.taskId}`);
-  expect(await output("task", cancelled.taskId)).toMatch(/"ship".*give the invoke an undo/s);
+  expect(await output("task", cancelled.taskId)).toMatch(
+    /"ship".*tasks --parent.*child's steps undos/s,
+  );
   const dead = await startTask();
   await recordSteps(dead, [{ name: "taskmesh:notice:undone-result:pay" }]);
   await failStep(dead, "send");
@@ -359,6 +361,15 @@ test("the notices of finished tasks are shown with their remedies", async () => 
   expect(problems.filter(({ kind }) => kind === "unsafe-replay")).toMatchObject([
     { queue: "orders", type: "order", count: 3, taskId: run.taskId },
   ]);
+  await complete(await startTask());
+  const { filter } = problems.find(({ kind }) => kind === "unsafe-replay") ?? {};
+  expect(
+    await mesh.http.expectOk("GET", `/tasks?${new URLSearchParams(filter).toString()}`),
+  ).toMatchObject({
+    tasks: [run, dead, cancelled].map(({ taskId: id }) => ({ id })),
+  });
+  const ambiguous = { action: "retry", ids: [dead.taskId], filter };
+  expect((await mesh.http.call("POST", "/tasks/actions", ambiguous)).status).toBe(422);
 });
 
 function declareUndo(run: TaskToRun): Promise<string[]> {

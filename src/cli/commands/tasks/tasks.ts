@@ -205,6 +205,7 @@ function withTaskFilter(command: CliCommand): CliCommand {
       "--idempotency-key <key>",
       "filter by idempotency key; a scoped key also needs --type or --queue",
     )
+    .option("--id <list>", "filter by task IDs (comma-separated)")
     .option("--parent <id>", "filter by parent task")
     .time("--from <date>", "submitted at this time or later; 8h means eight hours ago", "past")
     .time("--to <date>", "submitted before this time", "past")

@@ -43,6 +43,7 @@ const OPTIONAL_FILTERS: readonly OptionalFilter[] = [
   timeFilter("Submitted", ["from", "to"]),
   timeFilter("Finished", ["finishedFrom", "finishedTo"]),
   ...Object.entries(KEY_TITLES).map(([name, title]) => textFilter(name as keyof TaskFilter, title)),
+  textFilter("id", "Task IDs"),
   { title: "Order", params: ["order"], field: () => <OrderField /> },
 ];
 

@@ -1,5 +1,6 @@
 // The rules that turn schedules, dead tasks, replay notices and queue statistics into problems.
 import { commonMessage, jobNamesText } from "../../../contract/error-groups.js";
+import { SEARCH_LIMITS } from "../../../contract/input/request-limits.js";
 import type { ProblemKind } from "../../../contract/resources/attention.js";
 import { failedRuns } from "../../../contract/resources/schedule.js";
 import { REVERSAL_WARNING } from "../../../contract/retry-preview.js";
@@ -70,7 +71,7 @@ export function scheduleProblems(
 }
 
 /**
- * Groups the tasks that stored a replay notice in the last day, whatever their status.
+ * Groups the tasks that stored a replay notice in the last day, whatever their status. A filter lists the newest.
  * @throws RedisUnavailable
  */
 export async function replayProblems(reader: TaskReader, nowMs: number): Promise<Problem[]> {
@@ -78,9 +79,11 @@ export async function replayProblems(reader: TaskReader, nowMs: number): Promise
   const groups = new ProblemGroups();
   for (const [taskId, state] of await reader.getStates([...times.keys()])) {
     const { queue, type } = definitionOf(state);
-    groups.add(`${queue} ${type}`, 1, times.get(taskId) ?? nowMs, () => {
+    const { count, filter } = groups.add(`${queue} ${type}`, 1, times.get(taskId) ?? nowMs, () => {
       return { kind: "unsafe-replay", message: "", queue, type, taskId, filter: { queue, type } };
     });
+    if (count <= SEARCH_LIMITS.filterIds)
+      filter["id"] = count === 1 ? taskId : `${filter["id"]},${taskId}`;
   }
   return groups.describe(
     ({ count, queue, type }) =>
