@@ -43,7 +43,9 @@ def test_a_key_belongs_to_a_step_and_outlasts_releases(declare: Any) -> None:
             current_task().step("charge", str, current_task().idempotency_key)
         return current_task().step("charge", lambda: current_task().idempotency_key)
 
-    assert FakeContext().run(declare(App(), pay)) == "75343131-5d6c-4bcb-8e0a-dfba208137a1"
+    context = FakeContext()
+    context._key_seed = ""  # As on a mesh, the key then derives from the task's ID.
+    assert context.run(declare(App(), pay)) == "75343131-5d6c-4bcb-8e0a-dfba208137a1"
     assert pay() != pay()
 
 

@@ -49,11 +49,12 @@ export async function stopChild(
 
 async function deathOf(
   calls: ChildCalls,
-  { id, error, rollback, history }: Task,
+  { id, error, rollback, history, children }: Task,
 ): Promise<ChildState> {
   const { steps, failures, nextCursor } = await calls.steps(id);
   const isForward = ({ name }: { name: string }): boolean => !name.startsWith("undo:");
   const committed = steps.filter((step) => step.kind === StepKind.RUN && isForward(step));
+  const names = new Set(steps.map(({ name }) => name));
   const failedAtMs = failures.findLast(isForward)?.finishedAtMs ?? Infinity;
   const outcome = history.at(-1)?.outcome ?? AttemptOutcome.FAILED;
   const wasRunning = outcome !== AttemptOutcome.FAILED && outcome !== AttemptOutcome.SUSPENDED;
@@ -63,8 +64,11 @@ async function deathOf(
     hasEffects: rollback === undefined && (committed.length > 0 || wasRunning),
     canContinue:
       !nextCursor &&
-      error?.name !== "ReplayDivergedError" &&
-      committed.every(({ finishedAtMs = 0 }) => finishedAtMs <= failedAtMs),
+      children === undefined &&
+      steps.every(({ kind }) => kind !== StepKind.EVENT) &&
+      committed.every(
+        ({ name, finishedAtMs = 0 }) => names.has(`undo:${name}`) && finishedAtMs <= failedAtMs,
+      ),
   };
 }
 

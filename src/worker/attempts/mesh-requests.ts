@@ -56,7 +56,7 @@ export type ChildState =
       readonly error: TaskResult["error"];
       /** It has committed steps that nothing has undone, or died in the middle of a run. */
       readonly hasEffects: boolean;
-      /** No step has followed its last error, so a retry cannot pass a hand-written compensation. */
+      /** A retry would replay no outcome, so it differs from a new child only by keeping its idempotency keys. */
       readonly canContinue: boolean;
     }
   | { readonly state: "rollback-failed"; readonly failedId: string };

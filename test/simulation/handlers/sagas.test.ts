@@ -218,7 +218,7 @@ describe("a rollback during an invoke", () => {
   });
 
   test.for([false, true])(
-    "lets a retry keep the keys of a dead child (compensated: %s)",
+    "lets a retry ship once after the child has died (compensated: %s)",
     async (compensates) => {
       let losses = 3;
       const { task, provider, undo } = saga((ctx, charge) =>
@@ -233,7 +233,7 @@ describe("a rollback during an invoke", () => {
           const box = await ctx.step(
             "pack",
             (step) => provider.perform("pack", step.idempotencyKey),
-            {},
+            compensates ? {} : { undo },
           );
           await ctx.step("ship", ship, {}).catch(async (error: unknown) => {
             if (compensates) await ctx.step("unpack", (step) => undo(box, step), {});
@@ -242,7 +242,7 @@ describe("a rollback during an invoke", () => {
         }, task);
       await task.finish();
 
-      expect(task.notices).toEqual(["unstopped-child:ship"]);
+      expect(task.notices).toEqual(compensates ? ["unstopped-child:ship"] : []);
       expect(await task.retry()).toMatchObject(COMPLETED);
       expect([...provider.active.values()].sort()).toEqual(["charge", "pack", "ship"]);
     },
@@ -262,6 +262,18 @@ describe("a rollback during an invoke", () => {
       expect(provider.ledger).toEqual(["charge", "undo charge"]);
     },
   );
+
+  test("lets a retry replace a child that would replay the cause of its death", async () => {
+    const isInStock = vi.fn(() => true).mockReturnValueOnce(false);
+    const { task } = saga((ctx, charge) => charge().then(() => ctx.invoke("ship")));
+    task.createChild = () =>
+      workflowTask(async (ctx) => {
+        if (!(await ctx.step("stock", isInStock))) throw new NonRetryableError("sold out");
+      }, task);
+    await task.finish();
+
+    expect(await task.retry()).toMatchObject(COMPLETED);
+  });
 
   test("leaves a submitted child alone", async () => {
     const { task } = saga((ctx, charge) =>

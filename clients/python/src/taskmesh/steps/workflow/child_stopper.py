@@ -7,7 +7,7 @@ import math
 
 from ...errors import NonRetryableError, RefusedError
 from ...gen import task_pb2 as pb
-from ...gen.steps_pb2 import STEP_KIND_RUN, ListTaskStepsRequest, Suspension
+from ...gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_RUN, ListTaskStepsRequest, Suspension
 from ...gen.task_service_pb2 import CancelTaskRequest
 from ..relatives import Relatives
 from ..run import UNDOABLE_GRACE_SECONDS, Run
@@ -128,7 +128,7 @@ class ChildStopper:
     async def _inspect(self, child: pb.Task) -> tuple[bool, bool]:
         """Whether it has work that nothing has undone, and whether a retry may continue it.
 
-        A step that has followed its last error may be a hand-written compensation.
+        It may if it would replay no outcome, and so differs from a new child only by its keys.
         """
         request = ListTaskStepsRequest(id=child.id)
         page = await self._run.read(lambda node: node.tasks.ListTaskSteps, request)
@@ -141,7 +141,12 @@ class ChildStopper:
         has_worked = commits or (
             _is_cut_off(child) and (failures or has_run or child.children.completed)
         )
-        is_clear = not page.next_cursor and child.error.name != "ReplayDivergedError"
+        names = {one.name for one in results}
+        is_clear = (
+            not (page.next_cursor or child.children.total)
+            and all(one.kind != STEP_KIND_EVENT for one in page.steps)
+            and all(one.startswith("undo:") or f"undo:{one}" in names for one in names)
+        )
         return (
             bool(has_worked) and not child.HasField("rollback"),
             is_clear and max(commits, default=0) <= max(failures, default=math.inf),

@@ -16,7 +16,7 @@ MESSAGES = {
     "pass current_task().idempotency_key to the service",
     "unconfirmed-step": "a rollback prevented the next try of step {!r}; check its effects",
     "unstopped-child": "an invoked child {!r} may have taken effect despite the rollback; "
-    "check it, and give the invoke an undo",
+    "check it, and give the invoke and the child's steps undos",
 }
 
 
