@@ -42,6 +42,7 @@ const FAN_OUTS = {
   "50 branches": { count: 50 },
   "50 branches, IDs without digits": { count: 50, variant: "letters" },
   "50 branches, steps with options": { count: 50, variant: "options" },
+  "50 branches, steps that use their signal": { count: 50, variant: "signal" },
   "5 branches": { count: 5 },
 };
 const CASES = { throughput, parallel, replay, children, sleepers };

@@ -110,8 +110,12 @@ async function measureParallel() {
     variant === "letters" ? String(id).replaceAll(/\d/g, toLetter) : id,
   );
   const fanOut = sdk.workflow(async (_, ctx) => {
-    const step = (/** @type {string} */ name) =>
-      variant === "options" ? ctx.step(name, () => 1, { maxAttempts: 2 }) : ctx.step(name, () => 1);
+    const step = (/** @type {string} */ name) => {
+      if (variant === "signal") return ctx.step(name, (signal) => Number(!signal.aborted), {});
+      return variant === "options"
+        ? ctx.step(name, () => 1, { maxAttempts: 2 })
+        : ctx.step(name, () => 1);
+    };
     const sums = await Promise.all(
       ids.map(async (id) => (await step(`load-${id}`)) + (await step(`send-${id}`))),
     );

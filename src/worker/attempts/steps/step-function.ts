@@ -189,6 +189,11 @@ function contextOf(
   return Object.defineProperty(signal, "idempotencyKey", KEY_DESCRIPTOR) as StepContext;
 }
 
+/** A signal is slow to create, and an arrow function without parameters cannot observe it. */
+export function canTakeArgument(run: StepFunction): boolean {
+  return !/^(?:async\s*)?\(\)\s*=>/.test(Function.prototype.toString.call(run));
+}
+
 export function outermostOf(scope: StepScope): StepScope {
   return scope.parent === undefined ? scope : outermostOf(scope.parent);
 }

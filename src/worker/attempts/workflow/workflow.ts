@@ -7,7 +7,12 @@ import type { Inference, NamedStep } from "../inference/inference.js";
 import { type Call, labelFor, nameIn } from "../replay/calls.js";
 import { never, type RunState, WORKFLOW_MARKER } from "../replay/run-state.js";
 import { parseResult, serializeResult, validatePolicy } from "../steps/step-arguments.js";
-import { outermostOf, type StepFunction, type StepScope } from "../steps/step-function.js";
+import {
+  canTakeArgument,
+  outermostOf,
+  type StepFunction,
+  type StepScope,
+} from "../steps/step-function.js";
 import type { StoredStep } from "../steps/step-log.js";
 import { ChildRecord, type Submission } from "./child-record.js";
 import {
@@ -126,7 +131,8 @@ export class Workflow {
     const naming = sequence.inference?.nameOfStep(given) ?? sequence.nameOf(StepKind.RUN, given);
     const start = (numbered: string): Promise<string | undefined> => {
       const { name, undone } = generationsOf(run.log, numbered);
-      const takesContext = (options ?? this.#defaults.timeoutMs) !== undefined;
+      const takesContext =
+        policy.timeoutMs !== undefined || (options !== undefined && canTakeArgument(fn));
       const step = { name, policy, sequence, takesContext, run: this.#withSequence(name, fn) };
       return this.#call({ given, numbered, name, fn, policy, undone }, (call) => {
         if (policy.undo !== undefined) this.invoked.onUndo();
