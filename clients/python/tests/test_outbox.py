@@ -51,12 +51,13 @@ def url(pytestconfig: pytest.Config) -> Iterator[str]:
         port = probe.getsockname()[1]
     with tempfile.TemporaryDirectory() as folder:
         options: dict[str, Any] = {"cwd": folder, "stdout": subprocess.DEVNULL}
-        if os.getuid() == 0:
-            options["user"] = "nobody"
+        # With the `user` option, subprocess would fork, and gRPC's fork handlers can crash the child.
+        as_user = ["setpriv", "--reuid", "nobody"] if os.getuid() == 0 else []
+        if as_user:
             shutil.chown(folder, "nobody")
         settings = ["-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-sync"]
-        subprocess.run([initdb, "-D", folder, *settings], check=True, **options)
-        control = [Path(initdb).resolve().with_name("pg_ctl"), "-D", folder]
+        subprocess.run([*as_user, initdb, "-D", folder, *settings], check=True, **options)
+        control = [*as_user, Path(initdb).resolve().with_name("pg_ctl"), "-D", folder]
         address = f"-h 127.0.0.1 -p {port} -k {folder}"
         subprocess.run([*control, "-o", address, "-l", "log", "start"], check=True, **options)
         try:

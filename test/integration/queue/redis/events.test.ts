@@ -339,6 +339,8 @@ describe("the tail of the stream", () => {
   it("keeps a connection only while there are readers", async () => {
     const tailConnectionCount = async (): Promise<number> =>
       String(await redis.client("LIST")).split("name=tail").length - 1;
+    // Redis may not have noticed yet that an earlier test closed its connection.
+    await vi.waitFor(async () => expect(await tailConnectionCount()).toBe(0));
     const tail = createTail();
     expect(await tailConnectionCount()).toBe(0);
 
