@@ -149,6 +149,7 @@ def test_an_undo_requires_a_top_level_step_of_a_workflow() -> None:
 
 
 @pytest.mark.parametrize("is_eager", [False, True])
+@pytest.mark.filterwarnings("error:unsafe-replay")
 def test_the_helpers_invoke_children_and_run_undos(is_eager: bool) -> None:
     app, refund = App(), Mock()
 

@@ -330,6 +330,8 @@ class MemoryMesh(Connection):
 
     async def read(self, method: Method, request: Any) -> Any:
         if isinstance(request, pb.ListTaskStepsRequest):
+            if request.id != TASK_ID:
+                return pb.ListTaskStepsResponse()
             return pb.ListTaskStepsResponse(steps=self.steps.values())
         if isinstance(request, GetTaskRequest):
             if request.id == TASK_ID:
