@@ -236,7 +236,9 @@ export class HandlerCalls {
 
   async #resumeChild(parent: RequestingTask, id: string, signal: AbortSignal): Promise<void> {
     const calls = this.#childCalls(parent, signal);
-    const { status, error } = (await calls.get(id)) ?? {};
+    const { status, error, parent: owner } = (await calls.get(id)) ?? {};
+    // A unique key may have matched another task.
+    if (owner !== parent.taskId) return;
     if (status !== TaskStatus.CANCELLED && status !== TaskStatus.DEAD) return;
     const failed = error?.name === "UnstorableResultError";
     const request = { id, dependents: true, failed, parentFence: parent.fence };

@@ -189,3 +189,23 @@ test("results are in the order of the after option, are limited to 64 MiB and ma
   });
   expect(new Set(minIndexes)).toEqual(new Set([8]));
 });
+
+test("a retry restarts its own dead child, but not a task that it only shares", async () => {
+  const task = assignmentOf("p");
+  const retried: string[] = [];
+  const calls = new HandlerCalls({
+    ...NO_ACCESS,
+    get: ({ id }) =>
+      Promise.resolve({
+        ...NO_TASK,
+        status: TaskStatus.DEAD,
+        parent: id === "own" ? task.taskId : "",
+      }),
+    retry: ({ id }) => Promise.resolve(retried.push(id)),
+  });
+
+  for (const id of ["own", "shared"])
+    await calls.handle(task, { kind: "resume", id }, liveSignal());
+
+  expect(retried).toEqual(["own"]);
+});
