@@ -1,10 +1,10 @@
 // Cancels an invoked child for its parent's rollback, and finds out what the child has left behind.
-import { ERROR } from "../../contract/resources/task.js";
+import { ERROR, isTerminal } from "../../contract/resources/task.js";
 import { type ListTaskStepsResponse, StepKind } from "../../gen/mesh/v1/steps.js";
 import { AttemptOutcome, type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { ChildState, RelatedPage, StopRequest } from "../attempts/mesh-requests.js";
 
-/** The calls retry temporary failures, and the reads are linearizable. */
+/** The calls retry temporary failures, and `get` is linearizable. */
 export interface ChildCalls {
   /** Undefined if the task does not exist. */
   get(id: string): Promise<Task | undefined>;
@@ -14,7 +14,6 @@ export interface ChildCalls {
   steps(id: string): Promise<ListTaskStepsResponse>;
 }
 
-const FINISHED = new Set([TaskStatus.COMPLETED, TaskStatus.DEAD, TaskStatus.CANCELLED]);
 /** The handler may have continued after these. */
 const INTERRUPTED = new Set([AttemptOutcome.CANCELLED, AttemptOutcome.LOST, AttemptOutcome.LAPSED]);
 /** The state of a tree is the first of these that any of its tasks has. */
@@ -32,11 +31,11 @@ export async function stopChild(
   const { type } = child;
   if (sparesRunning && child.status === TaskStatus.RUNNING && !child.hasUndos && !child.rollback)
     return { type, state: "spared" };
-  if (!FINISHED.has(child.status) && child.rollback === undefined) {
+  if (!isTerminal(child.status) && child.rollback === undefined) {
     await calls.cancel(id, false);
     child = (await calls.get(id)) ?? child;
   }
-  if (!FINISHED.has(child.status)) return { type, state: "rolling-back" };
+  if (!isTerminal(child.status)) return { type, state: "rolling-back" };
   if (child.status === TaskStatus.COMPLETED)
     return { type, state: "completed", resultJson: child.result ?? "null" };
   if (child.status === TaskStatus.DEAD && child.rollback?.state !== "failed")

@@ -13,7 +13,6 @@ import { unobserved } from "../steps/timer-hook.js";
 import { childEventOf, type InvokedChild, MAX_NAMED_CHILDREN } from "./child-results.js";
 import type { FinalErrors } from "./final-errors.js";
 import {
-  announcementsIn,
   announceTry,
   cancelledStepOf,
   fateOfFailure,
@@ -40,11 +39,12 @@ export class InvokedChildren {
   constructor(
     run: RunState,
     errors: FinalErrors,
+    announced: Iterable<string>,
     readonly wasSubmitted: (id: string) => boolean,
   ) {
     this.#run = run;
     this.#errors = errors;
-    this.#announced = new Set(announcementsIn(run.log).keys());
+    this.#announced = new Set(announced);
     this.#hasUndos = this.#announced.size > 0;
   }
 

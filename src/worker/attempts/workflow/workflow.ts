@@ -79,7 +79,9 @@ export class Workflow {
     this.children = new ChildRecord(run, inference, () => this.#mark());
     this.path = new RecordedPath(run, (slot) => this.children.has(slot));
     run.errors = this.errors = new FinalErrors(run, inference);
-    this.invoked = new InvokedChildren(run, this.errors, (id) => this.children.positions.has(id));
+    this.invoked = new InvokedChildren(run, this.errors, this.#announced.keys(), (id) =>
+      this.children.positions.has(id),
+    );
     this.#tries = new StepTries(run, this.errors, this.children, snooze);
     if (log.isRollingBack)
       this.rollback = new Rollback(run, this.errors, this.#tries, inference, snooze);
