@@ -20,8 +20,8 @@ const sourcePaths = groups.flatMap(({ sources }) => sources);
 
 test.each([
   ["the gate", 3_300, "gate"],
-  // Two cores provide 10,800 in the 90 minutes after which CI stops the run, so this must shrink before a release.
-  ["a release's run", 11_300, undefined],
+  // Two cores provide 10,800 in the 90 minutes after which CI stops the run. The rest is for setup and idle time.
+  ["a release's run", 9_500, undefined],
 ])("%s needs at most %i CPU-seconds", (_, budget, tier) => {
   const seconds = filesOfTier(tier).map((file) => timesOf(path.join(ROOT, file))[0]);
   expect(seconds.reduce((sum, one) => sum + one, STATIC_CHECKS_CPU_SECONDS)).toBeLessThanOrEqual(
