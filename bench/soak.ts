@@ -18,7 +18,7 @@ import { Results } from "./measuring/results.js";
 import { quarterMedian } from "./measuring/statistics.js";
 import { Machines } from "./restart/machines.js";
 import { Applications } from "./soak/applications.js";
-import { type Figure, redisElements, usageOf } from "./soak/usage.js";
+import { type Figure, redisUsage, usageOf } from "./soak/usage.js";
 
 interface Options extends OutputOptions {
   readonly minutes: number;
@@ -27,8 +27,14 @@ interface Options extends OutputOptions {
 const SAMPLES = 40;
 /** A higher ratio of the last quarter to the second counts as growth. Caches fill during the first. */
 const GROWTH_LIMIT = 1.1;
-const REDIS_TOLERANCE = 50;
 const DISK_TOLERANCE_MB = 50;
+/** The tolerances of the figures whose limits cannot be lowered, and are not reached in an hour. */
+const SLOW_TO_FILL: Readonly<Record<string, number>> = {
+  // The names of unused queues stay for a week.
+  "Redis, queues": Infinity,
+  // A worker keeps the last 1,000 suspended runs whose tasks have not returned, at about 20 KB each.
+  "Node.js worker, live heap MB": 20,
+};
 /** The defaults would take days to reach. */
 const LIMITS = {
   TASKMESH_RETENTION_COMPLETED_MAX_COUNT: "2000",
@@ -36,15 +42,16 @@ const LIMITS = {
   TASKMESH_RETENTION_CANCELLED_MAX_COUNT: "20",
   TASKMESH_RAFT_SNAPSHOT_EVERY_ENTRIES: "5000",
   TASKMESH_HISTORY_MAX_BYTES: "200000",
+  TASKMESH_EVENTS_MAX_BYTES: "20000000",
 };
 
 const command = benchmark(
   "soak",
   "Runs BullMQ jobs and flows, Celery chords, and workflows in both languages on three machines from init, " +
-    "while workers and queues come and go. Every second worker is killed. The limits on retention, history " +
-    `and the log are lowered. Each of ${SAMPLES} samples has the memory, files and threads of every process, the ` +
+    "while workers and queues come and go. Every second worker is killed. The limits on retention, history, " +
+    `events and the log are lowered. Each of ${SAMPLES} samples has the memory, files and threads of every process, the ` +
     `disk usage and the elements in Redis. It fails if a figure grows over ${GROWTH_LIMIT} times from the second ` +
-    "quarter to the last, or if a load makes no progress.",
+    "quarter to the last, or if a load makes no progress. What expires after a day or a week is exempt.",
 )
   .option("--minutes <count>", "duration", integerParser("--minutes", 1, 10_000), 60)
   .action(measure);
@@ -84,14 +91,10 @@ async function measure(options: Options): Promise<void> {
       const dueMs = startMs + ((samples.length + 1) * options.minutes * 60_000) / SAMPLES;
       await sleep(Math.max(0, dueMs - performance.now()));
       const parts = [...machines.parts(), ...machines.otherParts(), ...applications.parts()];
-      const elements = await machines.withRedis(redisElements);
       samples.push([
         ...parts.flatMap((part) => usageOf(part, heapFolder)),
         { name: "disks, MB", value: diskMegabytes(meshFolder), tolerance: DISK_TOLERANCE_MB },
-        ...[...elements].map(([kind, value]) => ({
-          ...{ name: `Redis, ${kind}`, value },
-          tolerance: REDIS_TOLERANCE,
-        })),
+        ...(await machines.withRedis(redisUsage)),
       ]);
       print(`${samples.length} of ${SAMPLES}: ${await applications.checkProgress()}`);
     }
@@ -111,7 +114,8 @@ function report(samples: readonly Figure[][], options: Options): void {
     for (const value of values) results.add("taskmesh", "under a steady load", name, value);
     const quarters = [0, 1, 2, 3].map((nth) => quarterMedian(values, nth));
     const [, second = 0, , last = 0] = quarters;
-    return { name, quarters, grows: last > Math.max(second * GROWTH_LIMIT, second + tolerance) };
+    const limit = Math.max(second * GROWTH_LIMIT, second + (SLOW_TO_FILL[name] ?? tolerance));
+    return { name, quarters, grows: last > limit };
   });
   const cells = rows.map(({ name, quarters }) => [name, ...quarters.map(formatAmount)]);
   for (const line of table(["Median by quarter", "1", "2", "3", "4"], cells)) print(line);

@@ -1,5 +1,5 @@
-// The Node.js application of the soak test. With the argument "worker", it only runs jobs. Otherwise it also submits
-// them, and prints the rounds that it has completed for each line that it reads.
+// The Node.js application of the soak test. It runs BullMQ jobs, and with the argument "worker" also workflows.
+// Otherwise it submits both, and prints the rounds that it has completed for each line that it reads.
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { FlowProducer, Queue, QueueEvents, setDefaultBackendFactory, Worker } from "bullmq";
@@ -21,12 +21,12 @@ const order = workflow(async ({ data }, ctx) => {
   if ((await ctx.waitForEvent("approval")) !== true) throw new NonRetryableError("rejected");
 });
 const handlers = { order, echo: (/** @type {{data: unknown}} */ { data }) => data };
-const native = createWorker({ queues: ["orders"], handlers, log: () => undefined });
-await native.start();
 const worker = new Worker("jobs", processJob, { ...OPTIONS, concurrency: 10 });
 
-if (process.argv[2] === "worker") process.on("SIGTERM", () => void worker.close());
-else await produce();
+if (process.argv[2] === "worker") {
+  await createWorker({ queues: ["orders"], handlers, log: () => undefined }).start();
+  process.on("SIGTERM", () => void worker.close());
+} else await produce();
 
 /** @param {import("bullmq").Job} job */
 async function processJob(job) {

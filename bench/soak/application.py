@@ -69,6 +69,11 @@ def use_celery_queue(at: int) -> None:
         caller.control.add_consumer(queue, timeout=TIMEOUT_SECONDS, **options)
         echo.apply_async([at], queue=queue).get(TIMEOUT_SECONDS)
         caller.control.cancel_consumer(queue, timeout=TIMEOUT_SECONDS, **options)
+        with caller.connection_for_write() as connection:
+            # As on Redis, a connection deletes only the bindings that it has declared.
+            declared = caller.amqp.queues[queue](connection.default_channel)
+            declared.declare()
+            declared.delete()
 
 
 def run_workflow(_: int) -> None:

@@ -27,7 +27,8 @@ export class Applications {
   }
 
   async start(): Promise<void> {
-    const [, celery, native] = this.#workerCommands("steady");
+    const [node, celery, native] = this.#workerCommands("steady");
+    this.#workers.push(await this.#run("Node.js worker", node));
     this.#workers.push(await this.#run("Celery worker", celery));
     this.#workers.push(await this.#run("Python worker", native));
     this.#producers.push(await this.#run("Node.js app", [process.execPath, "application.mjs"]));

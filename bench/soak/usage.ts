@@ -12,6 +12,11 @@ export interface Figure {
   readonly tolerance: number;
 }
 
+const REDIS_TOLERANCE = 50;
+const HOUR_MS = 3_600_000;
+/** A variable has an element in each of these. */
+const VARIABLE_KINDS = ["idempotent 5", "idempotent-until", "variables"];
+
 const SIZE_COMMANDS: Readonly<Record<string, string>> = {
   hash: "HLEN",
   list: "LLEN",
@@ -38,9 +43,15 @@ export function usageOf({ name, processes }: Part, heapFolder: string): Figure[]
   ].filter(({ value }) => value > 0);
 }
 
-/** The number of elements by kind of key. A string counts as one. */
-export async function redisElements(redis: Redis): Promise<Map<string, number>> {
-  const elements = new Map<string, number>();
+/**
+ * The number of elements by kind of key. A string counts as one. Variables that expire in over an hour but within a
+ * week are omitted, such as the one that marks a chord as finished.
+ */
+export async function redisUsage(redis: Redis): Promise<Figure[]> {
+  const [expiryIndex = ""] = await redis.keys("*:idempotent-until");
+  const nowMs = Date.now();
+  const expiring = await redis.zcount(expiryIndex, nowMs + HOUR_MS, nowMs + 7 * 24 * HOUR_MS);
+  const elements = new Map(VARIABLE_KINDS.map((kind) => [kind, -expiring]));
   for await (const keys of redis.scanStream({ count: 500 }) as AsyncIterable<string[]>) {
     const countElements = async (key: string): Promise<void> => {
       const command = SIZE_COMMANDS[await redis.type(key)];
@@ -49,7 +60,11 @@ export async function redisElements(redis: Redis): Promise<Map<string, number>> 
     };
     await Promise.all(keys.map(countElements));
   }
-  return elements;
+  return Array.from(elements, ([kind, value]) => ({
+    name: `Redis, ${kind}`,
+    value,
+    tolerance: REDIS_TOLERANCE,
+  }));
 }
 
 /** The name without the mesh's prefix, up to its first colon. A control character after that selects a subkind. */
