@@ -1,4 +1,4 @@
-// Tests how each policy spreads 10,000 tasks over five nodes. docs/reference/benchmarks.md shows these tables.
+// Tests how each policy spreads 10,000 tasks over five nodes.
 import { describe, expect, test } from "vitest";
 import { seededRandom } from "../../../../src/rpc/links/link-table.js";
 import { createPolicy } from "../../../../src/queue/balancing/policies.js";
