@@ -3,6 +3,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { QueueError } from "../../contract/errors.js";
 import { type WatchTasksRequest, WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
+import { linkedAbortController } from "../../platform/timers/linked-abort.js";
 import { isRedisFailure } from "../../queue/redis/errors.js";
 import {
   EventsGone,
@@ -70,15 +71,16 @@ export class TaskEvents {
         retryAfterMs: 1_000,
       });
     }
-    const stopSignal = AbortSignal.any([signal, this.#closing.signal]);
+    const stop = linkedAbortController(signal, this.#closing.signal);
     const closeTail = this.#options.tail.open();
     this.#watchCount += 1;
     try {
       const from = await this.#startPosition(request);
-      yield* this.#follow(request, from, stopSignal);
+      yield* this.#follow(request, from, stop.signal);
     } finally {
       this.#watchCount -= 1;
       closeTail();
+      stop.abort();
     }
   }
 

@@ -459,8 +459,11 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   /** Streams task changes, once each and in order, until the loop exits or the signal aborts. */
   watch(filter: WatchFilter = {}, { signal }: Pick<CallOptions, "signal"> = {}): TaskChanges {
     const { closing } = this.#calls;
-    const abortSignal = signal === undefined ? closing : AbortSignal.any([signal, closing]);
-    return new TaskChanges(this.#mesh, filter, abortSignal);
+    return new TaskChanges(
+      this.#mesh,
+      filter,
+      signal === undefined ? [closing] : [signal, closing],
+    );
   }
 
   /**

@@ -4,6 +4,7 @@ import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { positionAfter, type WatchRequest, type WatchStep } from "../../rpc/calls/task-watch.js";
 import { type AttemptOutcomeWord, outcomeName, statusName } from "../../contract/resources/task.js";
 import type { WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
+import { linkedAbortController } from "../../platform/timers/linked-abort.js";
 import { toClientError, invalidField, UnavailableError } from "../../rpc/calls/client-errors.js";
 import { validateOptions, type Rules, STRING, STRINGS } from "../../rpc/calls/option-rules.js";
 import type { TaskStatus } from "../../contract/task-types/task.js";
@@ -41,19 +42,23 @@ export interface FinishedAttempt {
 
 /** A stream of changes to read with `for await`. Exiting the loop closes it. */
 export class TaskChanges implements AsyncIterable<TaskChange> {
-  readonly #abortController = new AbortController();
-  readonly #signal: AbortSignal;
+  readonly #abortController: AbortController;
   readonly #steps: AsyncIterator<WatchStep>;
   #firstStep: Promise<IteratorResult<WatchStep>> | undefined;
 
   /**
    * @internal
-   * @param signal ends the watch, with its reason
+   * @param signals each ends the watch, with its reason
    * @throws RefusedError "invalid_field"
    */
-  constructor(mesh: Pick<MeshClient, "watch">, filter: WatchFilter, signal: AbortSignal) {
-    this.#signal = AbortSignal.any([signal, this.#abortController.signal]);
-    this.#steps = mesh.watch(requestOf(filter), this.#signal)[Symbol.asyncIterator]();
+  constructor(
+    mesh: Pick<MeshClient, "watch">,
+    filter: WatchFilter,
+    signals: readonly AbortSignal[],
+  ) {
+    const request = requestOf(filter);
+    this.#abortController = linkedAbortController(...signals);
+    this.#steps = mesh.watch(request, this.#abortController.signal)[Symbol.asyncIterator]();
   }
 
   /**
@@ -84,7 +89,7 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
         for (const change of value.changes) yield changeFrom(change);
         step = await this.#steps.next();
       }
-      this.#signal.throwIfAborted();
+      this.#abortController.signal.throwIfAborted();
     } catch (error) {
       throw toClientError(error);
     } finally {

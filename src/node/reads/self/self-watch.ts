@@ -1,5 +1,6 @@
 // Streams this node's status and events to watchers, at most a few times per second, with heartbeats in
 // between. It does no work without watchers.
+import { linkedAbortController } from "../../../platform/timers/linked-abort.js";
 import { repeat } from "../../../platform/timers/repeat.js";
 import {
   NodeStanding,
@@ -38,17 +39,16 @@ export class SelfWatch {
 
   /** Yields everything after the position in `request`, until `signal` is aborted or the node stops. */
   async *watch(request: WatchNodeRequest, signal: AbortSignal): AsyncIterable<WatchNodeResponse> {
-    const stopSignal = AbortSignal.any([signal, this.#closing.signal]);
+    const stop = linkedAbortController(signal, this.#closing.signal);
     let wake = (): void => undefined;
     const stopPolling = repeat(() => wake(), POLL_INTERVAL_MS);
-    const onAbort = (): void => wake();
-    stopSignal.addEventListener("abort", onAbort);
+    stop.signal.addEventListener("abort", () => wake());
     const nextPoll = (): Promise<void> => new Promise((resolve) => (wake = resolve));
     try {
-      yield* this.#updates(request, stopSignal, nextPoll);
+      yield* this.#updates(request, stop.signal, nextPoll);
     } finally {
       stopPolling();
-      stopSignal.removeEventListener("abort", onAbort);
+      stop.abort();
     }
   }
 
