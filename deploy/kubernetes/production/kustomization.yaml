@@ -1,7 +1,7 @@
 # For a multi-machine cluster, with Redis failover, TLS and tokens. It requires an image in a registry, a Redis
 # password, a certificate for each node that you may run, and an admin token:
 #
-#   kustomize edit set image taskmesh=registry.example.com/taskmesh:0.5.0
+#   kustomize edit set image taskmesh=registry.example.com/taskmesh:0.6.0
 #   kubectl create namespace taskmesh
 #   kubectl -n taskmesh create secret generic redis --from-literal=password="$(openssl rand -hex 32)"
 #
@@ -23,7 +23,7 @@ resources:
 images:
   - name: taskmesh
     newName: registry.example.com/taskmesh
-    newTag: 0.5.0
+    newTag: 0.6.0
 configMapGenerator:
   - name: taskmesh
     behavior: merge
