@@ -1,8 +1,43 @@
-// Combines abort signals, of which some can outlive many operations. `AbortSignal.any` is unsuitable for that, because in
-// Node.js 20 it leaves a reference in each source for every call.
+// Links calls to abort signals that many of them share, such as that of an application request or of a closing client.
+// `AbortSignal.any` is unsuitable for that, because in Node.js 20 it leaves a reference in each source for every call.
 
-/** Each source has one listener, because Node.js warns about more than ten. */
-const linked = new WeakMap<AbortSignal, Set<AbortController>>();
+type Abortable = Pick<AbortController, "abort">;
+
+interface SharedSignal {
+  readonly calls: Set<Abortable>;
+  readonly listener: () => void;
+}
+
+/** Keeps one listener on each signal. Removing thousands of listeners is slow, and Node.js warns above ten. */
+export class SharedSignals {
+  readonly #shared = new WeakMap<AbortSignal, SharedSignal>();
+
+  /** Aborts `call` when `signal` aborts, with the same reason. */
+  join(signal: AbortSignal, call: Abortable): void {
+    const known = this.#shared.get(signal);
+    if (known !== undefined) {
+      known.calls.add(call);
+      return;
+    }
+    const calls = new Set([call]);
+    const listener = (): void => {
+      for (const sharingCall of calls) sharingCall.abort(signal.reason);
+    };
+    signal.addEventListener("abort", listener, { once: true });
+    this.#shared.set(signal, { calls, listener });
+  }
+
+  /** Unregisters a finished call. */
+  leave(signal: AbortSignal, call: Abortable): void {
+    const shared = this.#shared.get(signal);
+    shared?.calls.delete(call);
+    if (shared === undefined || shared.calls.size > 0) return;
+    signal.removeEventListener("abort", shared.listener);
+    this.#shared.delete(signal);
+  }
+}
+
+const linked = new SharedSignals();
 
 /** Returns a controller that aborts with the first source. Abort it when the operation ends, which unlinks it. */
 export function linkedAbortController(...sources: readonly AbortSignal[]): AbortController {
@@ -12,18 +47,9 @@ export function linkedAbortController(...sources: readonly AbortSignal[]): Abort
     controller.abort(aborted.reason);
     return controller;
   }
-  for (const controllers of sources.map(controllersOf)) {
-    controllers.add(controller);
-    controller.signal.addEventListener("abort", () => controllers.delete(controller));
+  for (const source of sources) {
+    linked.join(source, controller);
+    controller.signal.addEventListener("abort", () => linked.leave(source, controller));
   }
   return controller;
-}
-
-function controllersOf(source: AbortSignal): Set<AbortController> {
-  const existing = linked.get(source);
-  if (existing !== undefined) return existing;
-  const controllers = new Set<AbortController>();
-  linked.set(source, controllers);
-  source.addEventListener("abort", () => controllers.forEach((one) => one.abort(source.reason)));
-  return controllers;
 }

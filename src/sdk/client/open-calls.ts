@@ -1,5 +1,6 @@
 // Tracks a client's calls in flight and limits their number. A call is aborted by its timeout, its caller's
 // signal or close().
+import { SharedSignals } from "../../platform/timers/linked-abort.js";
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
 import { toClientError, TaskmeshError, UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";
@@ -243,42 +244,6 @@ export class OpenCall {
     this.#reason = reason;
     this.#controller?.abort(reason);
     this.#onAbort(reason);
-  }
-}
-
-// Keeps one listener on a signal that many calls share, such as that of an application request. Removing
-// thousands of listeners is slow, and Node.js warns above ten.
-
-interface SharedSignal {
-  readonly calls: Set<OpenCall>;
-  readonly listener: () => void;
-}
-
-class SharedSignals {
-  readonly #shared = new Map<AbortSignal, SharedSignal>();
-
-  /** Aborts `call` when `signal` aborts, with the same reason. */
-  join(signal: AbortSignal, call: OpenCall): void {
-    const known = this.#shared.get(signal);
-    if (known !== undefined) {
-      known.calls.add(call);
-      return;
-    }
-    const calls = new Set([call]);
-    const listener = (): void => {
-      for (const sharingCall of calls) sharingCall.abort(signal.reason);
-    };
-    signal.addEventListener("abort", listener, { once: true });
-    this.#shared.set(signal, { calls, listener });
-  }
-
-  /** Unregisters a finished call. */
-  leave(signal: AbortSignal, call: OpenCall): void {
-    const shared = this.#shared.get(signal);
-    shared?.calls.delete(call);
-    if (shared === undefined || shared.calls.size > 0) return;
-    signal.removeEventListener("abort", shared.listener);
-    this.#shared.delete(signal);
   }
 }
 

@@ -20,6 +20,12 @@ test("a source that has already aborted aborts the controller", () => {
   expect(linkedAbortController(...sources).signal.reason).toBe("closed");
 });
 
+test("a source has no listener once its last controller has aborted", () => {
+  const { signal } = new AbortController();
+  for (const controller of [1, 2].map(() => linkedAbortController(signal))) controller.abort();
+  expect(getEventListeners(signal, "abort")).toEqual([]);
+});
+
 test("a source has one listener, and retains only the controllers that have not aborted", async () => {
   const { signal } = new AbortController();
   const references = Array.from({ length: 100 }, (_, at) => {
