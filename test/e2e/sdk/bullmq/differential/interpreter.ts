@@ -297,6 +297,8 @@ export class Interpreter {
     const note = (...entry: unknown[]) => log.push(this.normalizer.normalize(entry));
     const heldCount = await queue.getActiveCount();
     const worker = this.#worker(queue.name, options, (job) => followPlan(job, queue));
+    // The processor cannot wait instead: BullMQ does not call it for a parent that a child has failed.
+    worker.on("active", nextMillisecond);
     worker.on("active", (job) => note("active", job));
     worker.on("completed", (job, result) => note("completed", job.id, result));
     worker.on("failed", (job, error) => note("failed", job?.id, error.message));

@@ -101,6 +101,6 @@ test.for(seeds)(
       difference ??=
         found && `moved after steps ${moveIn} and ${moveBack}, differs in ${where}\n${found}`;
     }
-    expect(difference).toBeUndefined();
+    expect(difference, difference).toBeUndefined();
   },
 );

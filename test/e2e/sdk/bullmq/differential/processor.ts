@@ -38,7 +38,6 @@ export function backoffStrategy(attemptsMade: number): number {
 export async function followPlan(job: TestJob, queue: TestQueue): Promise<unknown> {
   const { plan = [], value } = job.data as { plan?: Action[]; value?: unknown };
   const { id = "", token = "", name, opts } = job;
-  nextMillisecond();
   switch (plan[job.attemptsStarted - 1] ?? "return") {
     case "return":
       return value;
