@@ -100,10 +100,10 @@ function voterFindings({ members, nodeId, leaderId }: Cluster, { all }: Faults):
   const up = voters.filter(({ reachable }) => reachable || !isFromLeader);
   const live = up.filter(({ id }) => !hasFault(all, id, "voter"));
   const needed = majorityOf(voters.length);
-  const critical = criticalMachines(live.map(machineOfMember), needed);
-  if (critical !== "") {
+  const shortage = shortageOf(live.map(machineOfMember), needed);
+  if (shortage !== undefined) {
     const state = `${live.length} of ${voters.length} voters are ${live.length < up.length ? "fit" : "up"}`;
-    return [no(`${state} and a majority is ${needed}: losing ${critical} would leave too few`)];
+    return [no(`${state} and a majority is ${needed}${shortage}`)];
   }
   const cuts = all.filter(({ part }) => part === "link");
   const bridges = [...new Set(live.map(machineOfMember))].filter((lost) => {
@@ -186,16 +186,16 @@ function electionFindings(
       one.isUp && viewOf(one.id)?.isTilted !== true && !faults.affect("sentinel", machineOf(one)),
   );
   const needed = Math.max(sentinel.quorum, majorityOf(known.length));
-  const critical = criticalMachines(ready.map(machineOf), needed);
-  if (critical !== "") {
+  const shortage = shortageOf(ready.map(machineOf), needed);
+  if (shortage !== undefined) {
     const isCutOff = known.some(({ id, isUp }) => !isUp && viewOf(id) !== undefined);
     const viewpoint = isCutOff ? `as seen from ${sentinel.host}, ` : "";
     const state = `${viewpoint}${ready.length} of ${known.length} Sentinels are ready and a failover needs ${needed}`;
-    return [no(ready.length < needed ? state : `${state}: losing ${critical} would leave too few`)];
+    return [no(state + shortage)];
   }
   const silent = ready.filter(({ id }) => viewOf(id) === undefined);
   const confirmed = ready.filter((one) => !silent.includes(one));
-  if (criticalMachines(confirmed.map(machineOf), needed) === "") return [];
+  if (shortageOf(confirmed.map(machineOf), needed) === undefined) return [];
   return silent.map((one) => unknown(`the gateway cannot inspect Sentinel ${addressText(one)}`));
 }
 
@@ -230,14 +230,16 @@ function replicaFindings(
 }
 
 /**
- * Names the machines whose loss would leave fewer than `needed` processes. Empty if there are none.
+ * Undefined if `needed` processes remain after the loss of any machine. Otherwise a clause that names the critical
+ * machines, which is empty if there are too few processes already.
  * @param machines the machine of each live process
  */
-function criticalMachines(machines: readonly string[], needed: number): string {
-  return [...new Set(machines)]
+function shortageOf(machines: readonly string[], needed: number): string | undefined {
+  if (machines.length < needed) return "";
+  const critical = [...new Set(machines)]
     .filter((lost) => machines.filter((machine) => machine !== lost).length < needed)
-    .sort()
-    .join(" or ");
+    .sort();
+  return critical.length > 0 ? `: losing ${critical.join(" or ")} would leave too few` : undefined;
 }
 
 const majorityOf = (count: number): number => Math.floor(count / 2) + 1;

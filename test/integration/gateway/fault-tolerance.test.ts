@@ -211,6 +211,16 @@ describe("surviving the loss of a machine", () => {
     ["a hung disk", withFaults("abc", "n2 disk"), /^no; 2 of 3 voters are fit.*2 of 3 Sentinels/],
     ["a hung disk among five", withFaults("abcde", "n2 disk"), /^yes$/],
     ["a voter that replays its log", withFaults("abc", "n1 log"), /^no; 2 of 3 voters are fit/],
+    [
+      "no fit voter",
+      withFaults("abc", "n0 redis-access", "n1 redis-access", "n2 log"),
+      /^no; 0 of 3 voters are fit and a majority is 2$/,
+    ],
+    [
+      "no fit Sentinel",
+      withFaults("abc", "n0 sentinel", "n1 sentinel", "n2 sentinel"),
+      /^no; 0 of 3 Sentinels are ready and a failover needs 2$/,
+    ],
     ["a cut between the followers", withFaults("abc", "n1 link n2"), /^no; without a, no majority/],
     ["a cut among five", withFaults("abcde", "n1 link n2", "n2 link n1"), /^yes$/],
     ["two cuts among five", withFaults("abcde", "n1 link n2", "n3 link n4"), /^no; without a,/],
@@ -291,6 +301,20 @@ describe("surviving the loss of a machine", () => {
     ],
   ])("%s", (_name, input, expected) => {
     expect(verdictOf(input)).toMatch(expected);
+  });
+
+  it.each(["ab", "abc", "abcde"])("is never restored by a further fault on %s", (hosts) => {
+    const faults = hosts.split("").flatMap((_, index) => [`n${index} node`, `n${index} sentinel`]);
+    /** Each bit selects a fault. */
+    const survives = (bits: number): boolean =>
+      verdictOf(withFaults(hosts, ...faults.filter((_, bit) => (bits >> bit) & 1))) === "yes";
+    const sets = Array.from({ length: 2 ** faults.length }, (_, bits) => bits);
+
+    const restored = sets
+      .filter(survives)
+      .filter((bits) => faults.some((_, bit) => !survives(bits & ~(1 << bit))));
+
+    expect(restored).toEqual([]);
   });
 });
 
