@@ -25,7 +25,7 @@ export interface Fitness {
 }
 
 export function createFitness(
-  { id, config, storage, redis, logger, disk, isSupervised }: NodeParts,
+  { id, config, storage, redis, writer, logger, disk, isSupervised }: NodeParts,
   {
     raft,
     links,
@@ -36,7 +36,7 @@ export function createFitness(
 ): Fitness {
   const isRedisBehind = (): boolean =>
     (leadership.leader?.redisState.kind ?? "in-sync") !== "in-sync";
-  const sources = { config, raft, storage, redis, restore, isRedisBehind };
+  const sources = { config, raft, storage, redis, writer, restore, isRedisBehind };
   const own = new OwnReport(sources, disk, isSupervised);
   const { failoverWaitMs } = config.redis;
   const failover = failoverWaitMs === 0 ? undefined : new FailoverWait(failoverWaitMs);

@@ -12,8 +12,10 @@ const SUPERVISOR_SILENCE_MS = 5_000;
 const STARVED_DELAY_MS = 500;
 /** A node is behind if it has not applied what was committed this many reports ago. */
 const BEHIND_AFTER_REPORTS = 5;
+/** The replies to a write after which a connection looks for another primary. */
+const NO_PRIMARY = /\b(READONLY|CLUSTERDOWN)\b/;
 
-type ReportSources = Pick<NodeContext, "config" | "raft" | "storage" | "redis"> & {
+type ReportSources = Pick<NodeContext, "config" | "raft" | "storage" | "redis" | "writer"> & {
   readonly restore: { readonly isLoading: boolean };
   readonly isRedisBehind: () => boolean;
 };
@@ -88,9 +90,12 @@ export class OwnReport {
   }
 
   #redisError(): string {
-    const { raft, redis } = this.#node;
+    const { raft, redis, writer } = this.#node;
     const { connected, error = "not connected" } = redis.state;
     if (!connected) return error;
+    // A follower writes only its heartbeats. Without their result, it would look fitter than any leader.
+    const { lastErrorReply = "" } = writer;
+    if (NO_PRIMARY.test(lastErrorReply)) return lastErrorReply;
     return redis.silentForMs >= REDIS_SILENCE_MS + raft.slackMs ? "it does not respond" : "";
   }
 

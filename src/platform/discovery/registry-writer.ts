@@ -66,7 +66,7 @@ export class RegistryWriter {
     return this.#current;
   }
 
-  /** The error that Redis returned for the last heartbeat, for example because it is full. */
+  /** The error of the last heartbeat that Redis responded to, for example because it is full. */
   get lastErrorReply(): string | undefined {
     return this.#lastErrorReply;
   }
@@ -152,7 +152,10 @@ export class RegistryWriter {
     const current = this.#current;
     const record = encodeNodeRecord(current);
     try {
-      if (await this.#tryRenew(record)) return;
+      if (await this.#tryRenew(record)) {
+        this.#lastErrorReply = undefined;
+        return;
+      }
       this.#written = undefined;
       const reply = await this.#options.scripts.heartbeat({
         id: current.id,
@@ -192,8 +195,9 @@ export class RegistryWriter {
 
   #recordFailure(error: unknown): void {
     const previous = this.#lastErrorReply;
-    this.#lastErrorReply = errorReplyOf(error);
-    if (this.#lastErrorReply === undefined || this.#lastErrorReply === previous) {
+    // A connection that is closed after a rejection must not hide it.
+    this.#lastErrorReply = errorReplyOf(error) ?? previous;
+    if (this.#lastErrorReply === previous) {
       this.#options.logger.debug({ err: error }, "registry: heartbeat failed");
     } else {
       this.#options.logger.warn(

@@ -91,7 +91,8 @@ for (const [name, fault] of Object.entries(FAULTS))
     });
 
     const reports = await Promise.all(applications.map((finish) => finish()));
-    expect(reports.map(({ failures }) => failures)).toEqual([{}, {}]);
+    const failures = reports.map((report) => report.failures);
+    expect(failures, JSON.stringify(failures)).toEqual([{}, {}]);
     for (const { rounds } of reports) expect(rounds).toBeGreaterThan(1);
     for (const { code, stderr } of await Promise.all(commands)) expect(code, stderr).toBe(0);
   });

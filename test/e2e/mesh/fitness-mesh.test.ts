@@ -106,3 +106,16 @@ test("a leader that alone cannot reach Redis hands over, and forwards reads", as
   mesh.faults.heal();
   await waitUntilReady();
 });
+
+test("every node reports a read-only Redis, so that none looks fitter than the leader", async () => {
+  await mesh.redis.withClient((client) => client.replicaof("127.0.0.1", 1));
+  await mesh.http.submit({ type: "note" });
+
+  const isCurrent = /^node n\d: it cannot use the Redis primary: READONLY/;
+  await expect
+    .poll(async () => (await health()).body.findings.filter((one) => isCurrent.test(one.message)))
+    .toHaveLength(3);
+
+  await mesh.redis.withClient((client) => client.replicaof("NO", "ONE"));
+  await waitUntilReady();
+});

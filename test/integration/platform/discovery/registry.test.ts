@@ -1,5 +1,5 @@
 // Tests the registry against a real Redis, including record changes and Redis faults.
-import { describe, expect, it } from "vitest";
+import { describe, expect, it, onTestFinished } from "vitest";
 import { RegistryKeys } from "../../../../src/platform/discovery/keys.js";
 import { decodeNodeRecord, encodeNodeRecord } from "../../../../src/platform/discovery/records.js";
 import type { RegistryChange } from "../../../../src/platform/discovery/registry-watch.js";
@@ -40,6 +40,22 @@ describe("a node's record", () => {
 
     expect(await fixture.redis.withClient((client) => client.smembers(keys.index))).toEqual(["n1"]);
     expect(ids(registry.watch.records())).toEqual(["n1"]);
+  });
+
+  it("has no error once a renewal succeeds again", async () => {
+    const registry = await fixture.bench.registry({ heartbeatMs: 60_000, ttlMs: 120_000 });
+    const writer = registry.createWriter(recordOf("n1"), undefined);
+    onTestFinished(() => writer.stop());
+    await writer.start();
+    await fixture.redis.set("min-replicas-to-write", 1);
+    await writer.update({});
+    const whileRejected = writer.lastErrorReply;
+    await fixture.redis.set("min-replicas-to-write", 0);
+
+    await writer.update({});
+
+    expect(whileRejected).toContain("NOREPLICAS");
+    expect(writer.lastErrorReply).toBeUndefined();
   });
 });
 
