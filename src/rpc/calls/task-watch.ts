@@ -18,6 +18,7 @@ export interface WatchPosition {
   readonly position: number;
 }
 
+const HOLD_INTERVAL_MS = 3_600_000;
 const EVENT_ID = /^(\d{1,15})(?:-(\d{1,9}))?$/;
 
 /**
@@ -130,12 +131,22 @@ export async function* streamFrom<T>(
   }
   signal.throwIfAborted();
   const call = open(peer);
-  const cancel = (): void => call.cancel();
+  // On Node.js 24, a connection that the node has dropped can stop keeping the process alive before its calls fail.
+  // The process must not exit before the keepalive notices.
+  const hold = setInterval(() => undefined, HOLD_INTERVAL_MS);
+  const cancel = (): void => {
+    clearInterval(hold);
+    call.cancel();
+  };
   signal.addEventListener("abort", cancel, { once: true });
   try {
-    yield* messagesOf(call);
+    for await (const message of messagesOf(call)) {
+      hold.unref();
+      yield message;
+      hold.ref();
+    }
   } finally {
     signal.removeEventListener("abort", cancel);
-    call.cancel();
+    cancel();
   }
 }
