@@ -100,7 +100,11 @@ export interface HealthView {
   readonly reasons: readonly string[];
   readonly leader: { readonly id: string } | null;
   readonly workers: { readonly total: number; readonly active: number };
-  readonly findings: readonly { readonly node: string | null; readonly part: string }[];
+  readonly findings: readonly {
+    readonly node: string | null;
+    readonly part: string;
+    readonly message: string;
+  }[];
   readonly readiness: { readonly ready: boolean };
 }
 
