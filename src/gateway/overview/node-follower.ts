@@ -100,6 +100,7 @@ export class NodeFollower {
     const { id: nodeId, onUpdate } = this.#options;
     // Another node may have taken the address.
     if (nodeStatus !== undefined && nodeStatus.id !== nodeId) {
+      this.#options.pool.discard(this.address);
       throw new Error(`${this.address} is not ${nodeId}`);
     }
     this.#receivedAtMs = performance.now();

@@ -195,10 +195,19 @@ export class LeaderTracker {
       void tryPeer(node, getCluster, { withoutCounts: true }, limits).then((outcome) => {
         clearTimeout(timer);
         this.#peers.recordReachability(address, !isUnreachable(outcome));
-        if (outcome.kind === "answered") this.learn(outcome.response);
+        if (outcome.kind === "answered") {
+          this.learn(outcome.response);
+          if (isFromOtherNode(outcome.response, address)) this.#pool.discard(address);
+        }
         if (outcome.kind === "answered" && outcome.response.leaderAddress !== "") resolve();
         else fail();
       });
     });
   }
+}
+
+/** False if the address is no member's, like that of a load balancer. */
+function isFromOtherNode({ nodeId, members }: GetClusterResponse, address: string): boolean {
+  const named = members.filter((member) => member.address === address);
+  return named.length > 0 && named.every(({ id }) => id !== nodeId);
 }

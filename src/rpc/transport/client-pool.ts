@@ -66,11 +66,14 @@ export interface PeerPool {
 
 /** The lifetime of a channel that is opened after its pool was closed. */
 const LATE_CHANNEL_LIFETIME_MS = 10_000;
+/** Limits the handshakes while a name keeps leading to the wrong node. */
+const MIN_DISCARDED_AGE_MS = 1_000;
 
 export class ClientPool implements PeerPool {
   readonly #maxPeers: number;
   /** Least recently used first. */
   readonly #peers = new Map<string, PeerClients>();
+  readonly #openedAtMs = new WeakMap<PeerClients, number>();
   readonly #credentialsOption: ClientPoolOptions["credentials"];
   readonly #insecure = credentials.createInsecure();
   readonly #interceptors: Interceptor[];
@@ -105,6 +108,18 @@ export class ClientPool implements PeerPool {
       closePeer(unused);
     }
     return peer;
+  }
+
+  /**
+   * Closes a channel that seems to lead to another node than its address names, so that the next call resolves the
+   * name again. Machines can swap IP addresses before DNS shows it, and the connection would then never break.
+   */
+  discard(address: string): void {
+    const peer = this.#peers.get(address);
+    if (peer === undefined) return;
+    if (performance.now() - (this.#openedAtMs.get(peer) ?? 0) < MIN_DISCARDED_AGE_MS) return;
+    this.#peers.delete(address);
+    closePeer(peer);
   }
 
   /**
@@ -148,7 +163,9 @@ export class ClientPool implements PeerPool {
       ...this.#channelOptions,
       interceptors,
     });
-    return { ...this.#createClients(address, tasks, interceptors), tasks };
+    const peer = { ...this.#createClients(address, tasks, interceptors), tasks };
+    this.#openedAtMs.set(peer, performance.now());
+    return peer;
   }
 
   #createClients(

@@ -66,7 +66,10 @@ export class LeaderCaller {
       const callContext = { deadlineMs, metadata, signal: context.signal };
       const result = await this.#call(operation, request, leader, peer, callContext);
       if (result.error === null) return { kind: "answered", response: result.response };
-      return failureOf(result.error);
+      const failure = failureOf(result.error);
+      const isNotLeader = failure.kind === "not-done" && failure.problem?.code === "not_leader";
+      if (isNotLeader) this.#options.clients.discard(leader.address);
+      return failure;
     } catch (error) {
       return failureOf(error);
     }

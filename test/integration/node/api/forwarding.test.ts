@@ -259,6 +259,15 @@ describe("forwarding during a leader change", () => {
     expect([...one.queue.submitCalls, ...other.queue.submitCalls]).toEqual([]);
   });
 
+  test("reconnects if the leader's address leads to the node itself", async () => {
+    const node = await startNode({ leaderWaitMs: 50 });
+    const discard = vi.spyOn(ClientPool.prototype, "discard");
+    afterTest(() => discard.mockRestore());
+    follow(node, node);
+    await failureOf(submit(node));
+    expect(discard).toHaveBeenCalledWith(node.address);
+  });
+
   test("resends after a lost response without duplicating the task", async () => {
     const { leader: oldLeader, follower } = await startPair();
     const newLeader = await startNode();

@@ -19,7 +19,7 @@ test("a call to a CPU-starved mesh tries a second node after a timeout", async (
     tasks: { getChannel: () => channel },
     cluster: { getCluster },
   } as unknown as PeerClients;
-  const pool = { clientsFor: () => peer } as unknown as ClientPool;
+  const pool = { clientsFor: () => peer, discard: vi.fn() } as unknown as ClientPool;
   const peers = new Peers({ records: () => members, formation: undefined });
   const leaders = new LeaderTracker(pool, peers);
   leaders.learn({ members, leaderAddress: "a:1", term: 1, version: 4, slackMs: 3_000 });
@@ -50,7 +50,7 @@ test("a call to a CPU-starved mesh tries a second node after a timeout", async (
 
 test("a gateway follows the tokens of a mesh that has yet to activate its version", async () => {
   const members = [{ id: "a", address: "a:1" }];
-  const view = { members, leaderAddress: "a:1", term: 1, version: 1 };
+  const view = { nodeId: "a", members, leaderAddress: "a:1", term: 1, version: 1 };
   const respond =
     (response: object) =>
     (...args: [unknown, unknown, unknown, (error: null, response: object) => void]) =>
@@ -70,4 +70,23 @@ test("a gateway follows the tokens of a mesh that has yet to activate its versio
 
   expect(response).toEqual({ changes: { index: 0 } });
   await expect(caller.invoke("listTokens", {})).rejects.toThrow("requires mesh version");
+});
+
+test.each([
+  ["another member's address", "b:1", [["b:1"]]],
+  ["its own address", "a:1", []],
+  ["a load balancer's address", "mesh:1", []],
+])("a lookup that reaches a node at %s", async (_, address, discarded) => {
+  const members = ["a", "b"].map((id) => ({ id, address: `${id}:1` }));
+  const view = { nodeId: "a", members, leaderAddress: "b:1", term: 1 };
+  const getCluster = (...args: [unknown, unknown, unknown, (error: null, view: object) => void]) =>
+    void setTimeout(args[3], 0, null, view);
+  const channel = { getConnectivityState: () => connectivityState.READY };
+  const peer = { tasks: { getChannel: () => channel }, cluster: { getCluster } };
+  const pool = { clientsFor: () => peer, discard: vi.fn() };
+  const peers = new Peers({ records: () => [{ id: address, address }], formation: undefined });
+
+  await new LeaderTracker(pool as unknown as ClientPool, peers).lookUp();
+
+  expect(pool.discard.mock.calls).toEqual(discarded);
 });
