@@ -70,7 +70,9 @@ export class AddressSwitch {
     const isNewEdition = editions.sentinel !== book.edition;
     if (isNewEdition || nowMs - this.#restartedAtMs > 2 * MAX_SETTLE_MS) this.#settleMs = SETTLE_MS;
     const isOutdated =
-      isNewEdition || facts?.spellings.some((host) => book.spelling(host) !== host) === true;
+      isNewEdition ||
+      facts?.isOwnPeer === true ||
+      facts?.spellings.some((host) => book.spelling(host) !== host) === true;
     this.#outdatedSinceMs = isOutdated ? (this.#outdatedSinceMs ?? nowMs) : undefined;
     if (nowMs - (this.#outdatedSinceMs ?? nowMs) < this.#settleMs) return;
     if (sentinel.child.pid === undefined || facts?.isFailingOver === true) return;

@@ -43,6 +43,8 @@ export interface SentinelFacts extends GroupView {
   readonly replicas: readonly KnownReplica[];
   /** Every `host` of these facts, as Sentinel has it. */
   readonly spellings: readonly string[];
+  /** It has met itself at an address that a peer used to have, and counts itself twice for a majority. */
+  readonly isOwnPeer: boolean;
 }
 
 /** A replica as a Sentinel sees it, which can be 10 s out of date. */
@@ -89,15 +91,18 @@ export async function readRedisFacts(redis: Redis): Promise<RedisFacts> {
 }
 
 export async function readSentinelFacts(sentinel: Redis, name: string): Promise<SentinelFacts> {
-  const [view, info, primary, replicas] = await Promise.all([
+  const [view, info, primary, replicas, id, peers] = await Promise.all([
     readView(sentinel, name),
     sentinel.info("sentinel"),
     sentinel.call("SENTINEL", "MASTER", name) as Promise<string[]>,
     sentinel.call("SENTINEL", "REPLICAS", name) as Promise<string[][]>,
+    sentinel.call("SENTINEL", "MYID"),
+    sentinel.call("SENTINEL", "SENTINELS", name) as Promise<string[][]>,
   ]);
   return {
     ...view,
     spellings: [view.primary, ...view.peers, ...view.replicas].map(({ host }) => host),
+    isOwnPeer: peers.some((fields) => fieldOf(fields, "runid") === id),
     isTilted: parseInfo(info).get("sentinel_tilt") === "1",
     // During a failover, MASTER still describes the former primary.
     isPrimaryDown:

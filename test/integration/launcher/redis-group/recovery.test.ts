@@ -73,3 +73,22 @@ test("a Sentinel that has another primary in the same epoch rejoins the majority
   await expectWorking(machines);
   expect(await outvoted.info("master_host")).toBe(primary.host);
 });
+
+test("a Sentinel that has met itself as a peer is restarted", async (context) => {
+  const { machines } = await createMachines(context, 3);
+  await startAll(machines);
+  const { member } = machines[0];
+  const { group, sentinel } = member.placement;
+  const { primary } = await member.currentState();
+
+  // A Sentinel sends this to itself while a peer still announces the address that it has taken over.
+  const peers = await member.sentinel.call(async (client) => {
+    const id = await client.call("SENTINEL", "MYID");
+    const hello = [sentinel.host, sentinel.port, id, 0, group.name, primary.host, primary.port, 0];
+    await client.publish("__sentinel__:hello", hello.join());
+    return client.call("SENTINEL", "SENTINELS", group.name);
+  });
+
+  expect(peers).toHaveLength(3);
+  await expectWorking(machines);
+});
