@@ -111,7 +111,9 @@ export class Release {
   /** Waits until they are gone. The controller then replaces them. */
   async deletePods(names: readonly string[], ...options: string[]): Promise<void> {
     const old = names.flatMap((name) => this.kubelet.pods.get(name)?.finished ?? []);
-    await this.cluster.kubectl("delete", "pod", ...names, "--ignore-not-found", ...options);
+    // kubectl's own wait can hang once the controller has replaced a pod under the same name.
+    const flags = ["--ignore-not-found", "--wait=false", ...options];
+    await this.cluster.kubectl("delete", "pod", ...names, ...flags);
     await Promise.all(old);
   }
 
