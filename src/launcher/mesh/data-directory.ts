@@ -1,19 +1,15 @@
 // Prepares the data directory for a launcher: locks it, keeps other users out and waits for the previous run to exit.
-import { mkdirSync, realpathSync, statSync } from "node:fs";
+import { mkdirSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describeHolder, type Lock, tryLock } from "../../bootstrap/process-lock.mjs";
-import { shellQuote } from "../../contract/presentation.js";
 import { isAlive, startTimeOf } from "../../lock/holder.mjs";
-import { ignoreInGit } from "../../platform/config/data-directory.js";
+import { ignoreInGit, makePrivateFolder } from "../../platform/config/data-directory.js";
 import type { Config } from "../../platform/config/schema.js";
 import { endpointOf } from "../../platform/redis/endpoint.js";
 import { ExitError, errorCodeOf } from "../../tooling/exit.js";
 import { describeProcess, processesOfMesh } from "../../tooling/processes.js";
 import { stopLeftoverRedis } from "../redis/redis-process.js";
-
-const OWNER_ONLY = 0o700;
-const OTHERS_MAY_ENTER = 0o001;
 
 export async function claimDataDirectory(
   config: Config,
@@ -24,32 +20,10 @@ export async function claimDataDirectory(
   const lock = await lockDataFolder(dataDir, command);
   // The lock leaves a file behind, even if no node starts.
   ignoreInGit(dataDir);
-  if (config.access.tokensFile !== undefined) {
-    const warning = protectFolders(dataDir, dataFoldersOf(config));
-    if (warning !== undefined) report(`WARNING: ${warning}`);
-  }
+  for (const name of dataFoldersOf(config)) makePrivateFolder(path.join(dataDir, name));
   await waitForLeftovers(dataDir, report);
   for (const folder of ["redis", "sentinel"]) await stopLeftoverRedis(path.join(dataDir, folder));
   return lock;
-}
-
-/**
- * Creates the missing folders so that only their owner can enter them. An existing one may be shared on purpose, so it
- * is only reported. The data directory itself is left alone, because it can be one with other uses, such as `.`.
- * @returns a warning if other users can enter any folder
- */
-function protectFolders(dataDir: string, names: readonly string[]): string | undefined {
-  const folders = names.map((name) => path.join(dataDir, name));
-  for (const folder of folders) mkdirSync(folder, { recursive: true, mode: OWNER_ONLY });
-  const exposed = folders.filter((folder) => isOpenToOthers(realpathSync(folder)));
-  if (exposed.length === 0) return undefined;
-  return `every user of this machine can read the tasks in ${dataDir} without a token; run: chmod 700 ${exposed.map(shellQuote).join(" ")}`;
-}
-
-function isOpenToOthers(folder: string): boolean {
-  const parent = path.dirname(folder);
-  const isOpen = (statSync(folder).mode & OTHERS_MAY_ENTER) !== 0;
-  return isOpen && (parent === folder || isOpenToOthers(parent));
 }
 
 function dataFoldersOf(config: Config): readonly string[] {
@@ -60,6 +34,7 @@ function dataFoldersOf(config: Config): readonly string[] {
 async function lockDataFolder(folder: string, command: string): Promise<Lock> {
   let lockResult: Awaited<ReturnType<typeof tryLock>>;
   try {
+    mkdirSync(folder, { recursive: true, mode: 0o700 });
     lockResult = await tryLock(folder, "up");
   } catch (error) {
     const reason = errorCodeOf(error);

@@ -279,7 +279,7 @@ export class MeshLauncher {
     const program = await ensureRedisServer(report, this.#environment(), this.#stopAbort.signal);
     const folder = path.join(config.nodes.dataDir, "redis");
     const port = await chooseRedisPort(folder, config.redis.port, report);
-    const password = chooseRedisPassword(folder, config.access.tokensFile !== undefined, report);
+    const password = chooseRedisPassword(folder, config);
     const url = localRedisUrl(port, password);
     const login = password === undefined ? [] : [["requirepass", password]];
     this.#redisSpec = redisSpec({

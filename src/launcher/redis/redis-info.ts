@@ -28,10 +28,7 @@ export function readRedisInfo(folder: string): RedisInfo | undefined {
 /** Writes the file atomically. */
 export async function writeRedisInfo(folder: string, info: RedisInfo): Promise<void> {
   const file = path.join(folder, INFO_FILE);
-  const hasPassword = info.url.includes("@");
-  await writeFile(`${file}.new`, `${JSON.stringify(info)}\n`, {
-    mode: hasPassword ? 0o600 : 0o666,
-  });
+  await writeFile(`${file}.new`, `${JSON.stringify(info)}\n`, { mode: 0o600 });
   await rename(`${file}.new`, file);
 }
 

@@ -1,9 +1,8 @@
-// The password of the Redis that `up` starts. Without one, every user of the machine could bypass the mesh's tokens.
+// The password of the Redis that `up` starts. Without one, every user of the machine could bypass authentication.
 import { randomBytes } from "node:crypto";
-import { existsSync, mkdirSync, readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { isLoopback } from "../../contract/input/host-port.js";
-import { shellQuote } from "../../contract/presentation.js";
 import type { Config } from "../../platform/config/schema.js";
 import { readFailure, replaceFile } from "../../security/access/secret-files.js";
 import { ExitError } from "../../tooling/exit.js";
@@ -12,28 +11,12 @@ import { readRedisInfo } from "./redis-info.js";
 const PASSWORD_FILE = "password";
 const PASSWORD_BYTES = 24;
 
-/**
- * Returns the password in the Redis folder. If the mesh requires tokens, it creates one on the first start. A Redis
- * that has run without a password gets none, because the operator's tools may rely on that.
- * @param report receives the warning about such a Redis
- */
-export function chooseRedisPassword(
-  folder: string,
-  requiresTokens: boolean,
-  report: (line: string) => void,
-): string | undefined {
+/** Returns the password in the Redis folder. If the mesh authenticates its callers, a missing one is created. */
+export function chooseRedisPassword(folder: string, { access, tls }: Config): string | undefined {
   const file = path.join(folder, PASSWORD_FILE);
   if (existsSync(file)) return readPassword(file);
-  if (!requiresTokens) return undefined;
-  if (readRedisInfo(folder) !== undefined) {
-    const command = `(umask 077 && openssl rand -hex ${PASSWORD_BYTES} > ${shellQuote(file)})`;
-    report(
-      `WARNING: Redis has no password, so every user of this machine can read and change tasks without a token; restart after running: ${command}`,
-    );
-    return undefined;
-  }
+  if (access.tokensFile === undefined && tls.folder === undefined) return undefined;
   const password = randomBytes(PASSWORD_BYTES).toString("hex");
-  mkdirSync(folder, { recursive: true, mode: 0o700 });
   replaceFile(file, () => `${password}\n`);
   return password;
 }

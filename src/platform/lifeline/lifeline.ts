@@ -29,9 +29,9 @@ export function holdLifeline(child: ChildProcess): void {
 }
 
 // The shell replaces itself with the program. Its background job stops the program if the pipe closes without a line.
-const TIED_SCRIPT = `(read -r _ <&${LIFELINE_FD} || kill $$) & exec "$@" >>"$0" 2>&1 ${LIFELINE_FD}<&-`;
+const TIED_SCRIPT = `umask 077; (read -r _ <&${LIFELINE_FD} || kill $$) & exec "$@" >>"$0" 2>&1 ${LIFELINE_FD}<&-`;
 
-/** Starts any program so that it gets SIGTERM when this process exits, even by `kill -9`. */
+/** Starts any program so that it gets SIGTERM when this process exits, even by `kill -9`. Its files are private. */
 export function spawnTied(
   command: readonly string[],
   env: NodeJS.ProcessEnv,

@@ -37,7 +37,7 @@ const FLAGS = { read: "r", edit: "r+", create: "w+" } as const satisfies Record<
 
 export const nodeFileSystem: FileSystem = {
   open: async (file, mode) => {
-    const handle = await open(file, FLAGS[mode]);
+    const handle = await open(file, FLAGS[mode], 0o600);
     try {
       return new NodeFile(handle, (await handle.stat()).size);
     } catch (error) {
@@ -49,7 +49,7 @@ export const nodeFileSystem: FileSystem = {
   rename,
   remove: unlink,
   createDirectory: async (dir) => {
-    const firstCreated = await mkdir(dir, { recursive: true });
+    const firstCreated = await mkdir(dir, { recursive: true, mode: 0o700 });
     if (firstCreated === undefined) return;
     const existingAncestor = path.dirname(firstCreated);
     let parent = path.dirname(path.resolve(dir));

@@ -1,7 +1,7 @@
 // Connects the built SDK and CLI to a mesh with TLS and tokens through its connection string, and checks that the
 // mesh's secrets and data stay private.
 import { spawn } from "node:child_process";
-import { chmodSync, readFileSync, rmSync, statSync } from "node:fs";
+import { chmodSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import path from "node:path";
 import { afterAll, assert, beforeAll, describe, expect, test } from "vitest";
 import { connectionStringOf } from "../../../../src/cli/connect/connection-string.js";
@@ -122,6 +122,15 @@ describe("a command", () => {
 
 describe("the data of up", () => {
   const folders = (): string[] => ["nodes", "redis"].map((name) => path.join(mesh.dataDir, name));
+  const sharedFiles = (): string[] =>
+    folders()
+      .flatMap((folder) =>
+        [".", ...readdirSync(folder, { recursive: true, encoding: "utf8" })].map((name) =>
+          path.join(folder, name),
+        ),
+      )
+      .filter((file) => !path.basename(file).includes("lock"))
+      .filter((file) => ((statSync(file, { throwIfNoEntry: false })?.mode ?? 0) & 0o077) !== 0);
   const publicUrl = (): string => `redis://${new URL(mesh.redis().url).host}`;
   const isOpen = async (): Promise<boolean> =>
     (await inspectRedis({ url: publicUrl() }, 10_000, undefined)).kind === "usable";
@@ -131,7 +140,7 @@ describe("the data of up", () => {
     const output = await mesh.signal("SIGTERM");
     await mesh.startAgain();
 
-    expect(folders().map((folder) => statSync(folder).mode & 0o077)).toEqual([0, 0]);
+    expect(sharedFiles()).toEqual([]);
     expect(mesh.redis().url).toBe(url);
     expect(await isOpen()).toBe(false);
     const command = ["redis", "--json", "--config", mesh.configFile];
@@ -141,15 +150,14 @@ describe("the data of up", () => {
     expect(mesh.stderr()).not.toContain("WARNING");
   });
 
-  test("of an earlier release keeps working, and is reported", async () => {
+  test("of an earlier release becomes private", async () => {
     await mesh.signal("SIGTERM");
     rmSync(path.join(mesh.dataDir, "redis/password"));
     for (const folder of [mesh.folder, mesh.dataDir, ...folders()]) chmodSync(folder, 0o755);
 
     await mesh.startAgain();
 
-    expect(await isOpen()).toBe(true);
-    expect(mesh.stderr()).toContain("Redis has no password");
-    expect(mesh.stderr()).toContain(`chmod 700 '${folders().join("' '")}'`);
+    expect(await isOpen()).toBe(false);
+    expect(sharedFiles()).toEqual([]);
   });
 });
