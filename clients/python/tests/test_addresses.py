@@ -57,4 +57,4 @@ def test_each_address_syntax_connects(listen, nodes, tmp_path, monkeypatch):
 
 def test_an_invalid_address_is_rejected():
     with pytest.raises(RefusedError, match="nodes must be host:port"):
-        App("http://localhost:5000").submit("add")
+        App(["localhost:1", "http://localhost:5000"]).submit("add")

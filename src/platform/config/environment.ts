@@ -78,7 +78,7 @@ export function isAddressList(text: string): boolean {
 
 /**
  * Reads the overrides; an empty variable counts as not set. Unknown TASKMESH_ names are faults,
- * unless `allowsUnknown` is set: then only likely misspellings are reported, as warnings.
+ * unless `allowsUnknown` is set: then only likely misspellings are.
  */
 export function readEnvironment(
   env: Environment,
@@ -86,7 +86,6 @@ export function readEnvironment(
 ): {
   overrides: Override[];
   faults: ConfigFault[];
-  warnings: ConfigFault[];
 } {
   const known = leavesByVariable();
   const links = serviceLinks(env);
@@ -120,14 +119,13 @@ export function readEnvironment(
             : `did you mean ${intended}?`,
       };
     });
-  if (!allowsUnknown)
-    return { overrides, faults: [...encodingFaults, ...unknownFaults], warnings: [] };
+  if (!allowsUnknown) return { overrides, faults: [...encodingFaults, ...unknownFaults] };
   // Compared without the prefix, which would make any two short names look alike.
   const suffixes = names.map((name) => name.replace(PREFIX, ""));
-  const warnings = unknownFaults.filter(
+  const misspelled = unknownFaults.filter(
     ({ source }) => nearest(source.replace(PREFIX, ""), suffixes) !== undefined,
   );
-  return { overrides, faults: encodingFaults, warnings };
+  return { overrides, faults: [...encodingFaults, ...misspelled] };
 }
 
 // Text of the wrong type is passed on unchanged, so that the schema rejects it and names the variable.

@@ -7,7 +7,7 @@ import { shellQuote } from "../../contract/presentation.js";
 import { containsSecret, hideSecrets } from "../../contract/input/secret-text.js";
 import { decodeUserFile } from "../../contract/input/text-rule.js";
 import { type Environment, type Override, readEnvironment } from "./environment.js";
-import { ConfigError, type ConfigFault, faultLine } from "./errors.js";
+import { ConfigError, type ConfigFault } from "./errors.js";
 import { explainIssue, type SourceOf, valueAt } from "./explain.js";
 import { JsonSyntaxError, parseJson, type Position } from "./json-source.js";
 import { type Config, configSchema, incompleteConfigSchema } from "./schema.js";
@@ -29,7 +29,7 @@ export interface LoadOptions {
   readonly packageRoot?: string;
   /** Skips cross-section validation, for commands that create the missing settings. Default: false. */
   readonly isIncomplete?: boolean;
-  /** Whether unknown TASKMESH_ variables are ignored instead of rejected. Default: false. */
+  /** Whether unknown TASKMESH_ variables are ignored, unless they look misspelled. Default: false. */
   readonly allowsUnknownVariables?: boolean;
   /** Whether the mesh may be on other machines, so that an unused data directory does not make it new. */
   readonly mayBeRemote?: boolean;
@@ -93,11 +93,7 @@ export function loadConfig(options: LoadOptions = {}): LoadedConfig {
   const userFile = findUserFile(options, env, cwd);
   const root = options.packageRoot ?? fileURLToPath(new URL("../../..", import.meta.url));
   const content = readFile(userFile ?? configFileIn(root));
-  const {
-    overrides: variables,
-    faults,
-    warnings,
-  } = readEnvironment(env, options.allowsUnknownVariables);
+  const { overrides: variables, faults } = readEnvironment(env, options.allowsUnknownVariables);
   const overrides = [...variables, ...(options.flags ?? [])];
   let merged = content.value;
   for (const override of overrides) merged = setAt(merged, override.path, override.value);
@@ -115,7 +111,6 @@ export function loadConfig(options: LoadOptions = {}): LoadedConfig {
   const dataDirectory = isDefaultDataDirectory
     ? chooseDataDirectory(path.resolve(cwd, parsed.data.nodes.dataDir), config.nodes.dataDir)
     : checkDataDirectory(config.nodes.dataDir);
-  for (const warning of warnings) options.onWarning?.(faultLine(warning));
   if (dataDirectory.warning !== undefined) options.onWarning?.(dataDirectory.warning);
   const { directory: dataDir } = dataDirectory;
   // With a config of its own, an unused directory may belong to a node that joins an older mesh.

@@ -260,13 +260,13 @@ describe("environment variables", () => {
     },
   );
 
-  test("a client ignores unknown names, and warns about likely misspellings", () => {
-    const warnings: string[] = [];
-    const env = { TASKMESH_URL: "x", TASKMESH_TEAM: "x", TASKMESH_GATWAY_PORT: "1" };
+  test("a client ignores unknown names, but rejects likely misspellings", () => {
+    const loadClient = (env: Record<string, string>) => load({ env, allowsUnknownVariables: true });
 
-    load({ env, allowsUnknownVariables: true, onWarning: (line) => warnings.push(line) });
-
-    expect(warnings).toEqual([expect.stringContaining("did you mean TASKMESH_GATEWAY_PORT?")]);
+    expect(() => loadClient({ TASKMESH_URL: "x", TASKMESH_TEAM: "x" })).not.toThrow();
+    expect(() => loadClient({ TASKMESH_CONECTION_STRING: "x" })).toThrow(
+      "did you mean TASKMESH_CONNECTION_STRING?",
+    );
   });
 
   test("values are parsed according to their setting's type", () => {

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import ipaddress
-import logging
 import os
 import re
 import socket
@@ -31,23 +30,17 @@ REDIAL_SECONDS = 2.0
 
 
 def seeds_of(nodes: Sequence[str]) -> list[str]:
-    """Expands gRPC address lists and skips malformed addresses, unless all are malformed."""
-    seeds, errors = [], []
-    for node in nodes:
+    """Expands gRPC address lists and rejects malformed addresses."""
+    seeds = []
+    # Splitting a list with a trailing comma leaves an empty item.
+    for node in [node for node in nodes if node.strip()] or nodes:
         # Addresses appear in errors and logs, and are sent to DNS.
         if node.startswith("taskmesh://") or redact(node) != node:
             remedy = "pass a connection string as connection_string or TASKMESH_CONNECTION_STRING"
             raise invalid("nodes", f"must be host:port addresses, without a token: {remedy}")
         for address in node.split(",") if node.startswith(("ipv4:", "ipv6:")) else [node]:
-            try:
-                host_and_port(address)
-                seeds.append(address)
-            except RefusedError as error:
-                errors.append(error)
-    for skipped in errors:
-        if not seeds:
-            raise skipped
-        logging.getLogger("taskmesh").warning("skipping an address: %s", skipped)
+            host_and_port(address)
+            seeds.append(address)
     return seeds
 
 
