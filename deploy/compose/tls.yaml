@@ -1,7 +1,8 @@
 # An override for compose.yaml that enables TLS between all processes. Certificates are created on first start.
 #
-#   docker compose -f compose.yaml -f deploy/compose/tls.yaml up --build     then https://localhost:5000
-#   docker compose cp gateway:/certificates/ca.crt .                         the CA that clients must trust
+#   docker compose -f compose.yaml -f deploy/compose/tls.yaml up --build
+#   docker compose cp gateway:/certificates certs     every caller needs the client certificate
+#   curl --cacert certs/ca.crt --cert certs/client.crt --key certs/client.key https://localhost:5000/tasks
 #
 # The certificates are valid for a year. Delete the `certificates` volume to create new ones on the next start. The
 # `observability` profile has no certificate, so it cannot scrape metrics.

@@ -1,7 +1,7 @@
 # Scrapes a mesh with TLS and tokens, such as deploy/kubernetes/production. Create the files in /etc/taskmesh with:
 #
 #   taskmesh certs client prometheus
-#   taskmesh tokens add prometheus --role read --to prometheus.token
+#   taskmesh tokens add prometheus --role monitor --to prometheus.token
 #
 # Certificates contain no pod IP, so server_name selects a name that they do contain: node.<mesh> or gateway.<mesh>.
 global:

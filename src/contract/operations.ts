@@ -9,9 +9,10 @@ import { TaskServiceService } from "../gen/mesh/v1/task_service.js";
 
 /**
  * The permission that a call requires. "public" covers probes and pages without data, "find" covers
- * node discovery, and "mesh" covers calls between nodes, which could take over a mesh.
+ * node discovery, "monitor" the metrics, and "mesh" covers calls between nodes, which could take over a mesh.
  */
-export type Right = "public" | "find" | "read" | "submit" | "operate" | "admin" | "mesh";
+export type Right =
+  "public" | "find" | "monitor" | "read" | "submit" | "operate" | "admin" | "mesh";
 
 export const SERVICES = {
   tasks: TaskServiceService,
@@ -444,8 +445,8 @@ export const OPERATIONS = {
   getLiveness: { route: "GET /health/live", right: "public" },
   getReadiness: { route: "GET /health/ready", right: "public" },
   getMachineReadiness: { route: "GET /health/machine", right: "public" },
-  getMetrics: { route: "GET /metrics", right: "read" },
-  listMetricsTargets: { route: "GET /metrics/targets", right: "read" },
+  getMetrics: { route: "GET /metrics", right: "monitor" },
+  listMetricsTargets: { route: "GET /metrics/targets", right: "monitor" },
   controlNode: { route: "POST /chaos/nodes/:id", right: "admin" },
   healAll: { route: "DELETE /chaos", right: "admin" },
   getSession: { route: "GET /session", right: "public" },

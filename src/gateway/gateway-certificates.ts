@@ -2,7 +2,7 @@
 // which may come from a public CA.
 import type { Server as HttpServer } from "node:http";
 import { Server as TlsServer, type TlsOptions } from "node:tls";
-import type { Config } from "../platform/config/schema.js";
+import { type Config, requiresClientCertificate } from "../platform/config/schema.js";
 import { readKeyPair } from "../security/tls/certificate-files.js";
 import {
   type CertificateLog,
@@ -18,14 +18,14 @@ export class GatewayCertificates {
   readonly #requestsClientCertificate: boolean;
 
   /** @throws CertificateError */
-  constructor(config: Pick<Config, "mesh" | "tls" | "gateway">, log: CertificateLog) {
-    const { certificate, key, clients } = config.gateway;
+  constructor(config: Pick<Config, "mesh" | "tls" | "gateway" | "access">, log: CertificateLog) {
+    const { certificate, key } = config.gateway;
     this.mesh = watchCertificates(config, { role: "gateway" }, log);
     this.#serverCertificate =
       certificate === undefined || key === undefined
         ? this.mesh
         : new KeyPairWatch({ read: () => readKeyPair({ certificate, key }), log });
-    this.#requestsClientCertificate = clients === "certified" && this.mesh !== undefined;
+    this.#requestsClientCertificate = requiresClientCertificate(config);
   }
 
   /** The HTTPS options. Undefined for plain HTTP. */

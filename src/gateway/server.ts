@@ -35,6 +35,8 @@ import type { RoutedName } from "../contract/operations.js";
 import { ENDPOINTS } from "./routes/index.js";
 import { STEP_LIMITS } from "../contract/input/request-limits.js";
 import { maxBodyBytes } from "../platform/config/scheduling-schema.js";
+import { requiresClientCertificate } from "../platform/config/schema.js";
+import { webPageCheck } from "../security/access/web-pages.js";
 
 /** How often to check for incomplete requests that have timed out. Node.js's default is 30 s. */
 const REQUEST_CHECK_INTERVAL_MS = 1_000;
@@ -88,11 +90,15 @@ export function buildServer(options: ServerOptions): FastifyInstance {
   });
   // By default, Node.js silently drops headers after the 1,000th. Their total size is limited separately.
   app.server.maxHeadersCount = 0;
-  const requiresCertificate =
-    config.gateway.clients === "certified" && config.tls.folder !== undefined;
+  const requiresCertificate = requiresClientCertificate(config);
   const isSecure = certificates?.tlsOptions !== undefined;
   const cookie = new SessionCookie(config.mesh, isSecure);
   addSafeHeaders(app, isSecure);
+  const rejectionOfPage = webPageCheck(config, !isSecure && access?.tokens === undefined);
+  app.addHook("onRequest", (request, _reply, done) => {
+    const reason = rejectionOfPage(request);
+    done(reason === undefined ? undefined : new HttpProblem(403, "forbidden", reason));
+  });
   authorizeRequests(app, { ...access, mesh: config.mesh, requiresCertificate, cookie });
   app.addHook("onRequest", requireUtf8Query);
   app.addHook("onRequest", dropContentTypeWithoutBody);
@@ -122,7 +128,7 @@ export function buildServer(options: ServerOptions): FastifyInstance {
   const machine = machineReadinessOf(options);
   const context = { ...options, meshOf: createMeshResolver(mesh), machine };
   dashboardRoutes(app, methods);
-  sessionRoutes(app, { tokens: access?.tokens, cookie, lifetimeMs: config.access.sessionMs });
+  sessionRoutes(app, { tokens: access?.tokens, mesh, cookie, lifetimeMs: config.access.sessionMs });
   for (const name of Object.keys(ENDPOINTS) as RoutedName[]) {
     addEndpoint(app, name, ENDPOINTS[name], context);
   }

@@ -1,6 +1,7 @@
 // Implements `taskmesh up`, which runs a whole mesh on this machine until it is stopped.
 import path from "node:path";
-import type { Config } from "../../platform/config/schema.js";
+import { type Config, requiresClientCertificate } from "../../platform/config/schema.js";
+import { certificateFiles } from "../../security/tls/certificate-files.js";
 import type { RedisEndpoint } from "../../platform/redis/endpoint.js";
 import { localNodes } from "../../tooling/local-addresses.js";
 import { type CommonOptions, serverConfigOf, flagOverride } from "../context.js";
@@ -78,6 +79,8 @@ function printReady(config: Config, endpoint: RedisEndpoint, json: boolean): voi
   }
   const { folder, ca } = config.tls;
   const caOption = folder === undefined ? "" : `--cacert ${path.resolve(folder, ca)} `;
+  const client = requiresClientCertificate(config) && certificateFiles(config, { role: "client" });
+  const certOption = client ? `--cert ${client.certificate} --key ${client.key} ` : "";
   const needsToken = config.access.tokensFile !== undefined || config.access.jwt !== undefined;
   const token = needsToken ? '-H "authorization: Bearer $TASKMESH_TOKEN" ' : "";
   const rows: [string, string][] = [
@@ -89,7 +92,7 @@ function printReady(config: Config, endpoint: RedisEndpoint, json: boolean): voi
     ["data", config.nodes.dataDir],
     [
       "try",
-      `curl ${caOption}${token}-H 'content-type: application/json' -d '{"type":"process","data":"Hello World"}' ${url}/tasks`,
+      `curl ${caOption}${certOption}${token}-H 'content-type: application/json' -d '{"type":"process","data":"Hello World"}' ${url}/tasks`,
     ],
   ];
   print();

@@ -92,7 +92,7 @@ export function printRelease(release: Release): void {
   section(
     "The PodMonitor has no valid token. To create one, run this command and then init again",
     [
-      `taskmesh tokens add prometheus --role read --to ${shellQuote(path.resolve(admin, "prometheus.token"))}`,
+      `taskmesh tokens add prometheus --role monitor --to ${shellQuote(path.resolve(admin, "prometheus.token"))}`,
     ],
   );
 }

@@ -140,7 +140,7 @@ async function createRelease(
   }
   await createFolder(admin, async (target) => {
     await writeAdmin(target, mesh);
-    addToken(target, MONITOR, [{ role: "read" }]);
+    addToken(target, MONITOR, [{ role: "monitor" }]);
   });
   const passwords = {
     TASKMESH_REDIS_PASSWORD: newPassword(),
@@ -173,7 +173,7 @@ async function replaceAdmin(
   const tokens = readTokenFile(tokensFile).filter(({ name }) => name !== MONITOR);
   const certificates = Object.entries(files).filter(([name]) => POD_CERTIFICATE.test(name));
   await writeReplacement(folder, mesh, Object.fromEntries(certificates), tokens);
-  addToken(folder, MONITOR, [{ role: "read" }]);
+  addToken(folder, MONITOR, [{ role: "monitor" }]);
 }
 
 function requireSameRelease(

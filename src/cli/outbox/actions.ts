@@ -1,4 +1,5 @@
 // Implements `taskmesh outbox init` and `taskmesh outbox relay`.
+import { isLoopback } from "../../contract/input/host-port.js";
 import { captureGrpcLog, createLogger, logField } from "../../platform/telemetry/logger.js";
 import { serveMetrics } from "../../platform/telemetry/metrics-server.js";
 import type { NodeDirectory } from "../../rpc/calls/peers.js";
@@ -7,6 +8,7 @@ import { Database, reasonOf } from "../../sdk/outbox/database.js";
 import { POLL_MS, RunningRelay } from "../../sdk/outbox/relay.js";
 import { OUTBOX_SQL } from "../../sdk/outbox/schema.js";
 import { relayClient } from "../../sdk/outbox/start-relay.js";
+import { webPageCheck } from "../../security/access/web-pages.js";
 import { channelOf, fetchOf, type ClientConfig } from "../../tooling/credentials.js";
 import { nodeAddress, localNodes } from "../../tooling/local-addresses.js";
 import { type CommonOptions, configOf } from "../context.js";
@@ -51,6 +53,10 @@ export async function relay(options: RelayOptions): Promise<void> {
     throw usageError(`--poll must be ${POLL_MS.min}ms to ${POLL_MS.max / 1_000}s`);
   const database = await databaseOf(options.databaseUrl);
   const { config } = configOf(options);
+  if (metricsPort !== undefined && !isLoopback(metricsHost) && !config.tls.insecure)
+    throw usageError(
+      `--metrics-host ${metricsHost} would serve anyone, without TLS: use a loopback address, or set TASKMESH_TLS_INSECURE=true`,
+    );
   const directory = await nodeDirectoryOf(options, config);
   const channel = await channelOf(config, options.token);
   const logger = createLogger({ log: config.log, fields: { [logField.component]: "outbox" } });
@@ -66,6 +72,7 @@ export async function relay(options: RelayOptions): Promise<void> {
       await serveMetrics({
         host: metricsHost,
         port: metricsPort,
+        check: webPageCheck({ ...config, metrics: { ...config.metrics, host: metricsHost } }, true),
         text: () => runningRelay.metrics(),
         onError: (error) => logger.error(`cannot collect metrics: ${reasonOf(error)}`),
       }).catch(async (error: unknown) => {

@@ -15,6 +15,7 @@ import {
 } from "../../security/access/principal.js";
 import { httpRight } from "../../contract/operations.js";
 import { type KnownTokens, LongRunningCalls } from "../../security/access/known-tokens.js";
+import { classifyOrigin } from "../../security/access/web-pages.js";
 import { HttpProblem } from "./problem.js";
 import { pathPrefix } from "./public-address.js";
 import { parseCookie, stringifySetCookie } from "cookie";
@@ -169,7 +170,8 @@ function createCallerIdentifier({ mesh, requiresCertificate, tokens, cookie }: R
     const certificateOwner = requiresCertificate
       ? certificateOwnerOf(request.raw.socket)
       : undefined;
-    if (tokens === undefined) return certificateOwner ?? ANYBODY;
+    if (tokens === undefined || certificateOwner?.kind === "stranger")
+      return certificateOwner ?? ANYBODY;
     const session = authorization === undefined ? cookie.sessionOf(request) : undefined;
     if (session === undefined)
       return authenticate(certificateOwner ?? MISSING_TOKEN, authorization, tokens, address);
@@ -224,17 +226,4 @@ export class SessionCookie {
       secure: this.#isSecure,
     });
   }
-}
-
-/**
- * Classifies a request's origin from headers that browsers set and pages cannot forge. Other clients send
- * neither header.
- */
-export function classifyOrigin({
-  headers,
-}: Pick<FastifyRequest, "headers">): "own" | "foreign" | "untold" {
-  const { origin, host, "sec-fetch-site": site } = headers;
-  if (site !== undefined) return site === "same-origin" ? "own" : "foreign";
-  if (origin === undefined) return "untold";
-  return URL.canParse(origin) && new URL(origin).host === host ? "own" : "foreign";
 }

@@ -10,7 +10,10 @@ export const ERRORS = {
   malformed_json: { status: 400, when: "The body is empty, invalid JSON or invalid UTF-8." },
   malformed_request: { status: 400, when: "The request is malformed." },
   unauthenticated: { status: 401, when: "The call requires a token or certificate; see Access." },
-  forbidden: { status: 403, when: "The caller is authenticated but lacks the required role." },
+  forbidden: {
+    status: 403,
+    when: "The caller lacks the required role, or is a page of another site.",
+  },
   chaos_disabled: { status: 403, when: "`chaos.enabled` is false." },
   read_only: { status: 403, when: "This gateway is read-only (`gateway.readOnly`)." },
   not_found: { status: 404, when: "No resource has this id or name." },

@@ -18,7 +18,7 @@ export interface RouteContext {
   readonly meshOf: (request: FastifyRequest) => CallerMesh;
   readonly config: Pick<
     Config,
-    "mesh" | "nodes" | "tls" | "access" | "gateway" | "limits" | "retries"
+    "mesh" | "nodes" | "tls" | "access" | "gateway" | "metrics" | "limits" | "retries"
   >;
   readonly directory: Registry;
   readonly redisTopology: Pick<TopologyReader, "read">;

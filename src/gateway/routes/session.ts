@@ -1,6 +1,7 @@
 // /session: dashboard login with a token, logout, and the caller's permissions.
 import type { FastifyInstance } from "fastify";
 import { z } from "zod";
+import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import type { Right } from "../../security/access/grants.js";
 import type { KnownTokens } from "../../security/access/known-tokens.js";
 import {
@@ -12,7 +13,6 @@ import {
 import {
   callerOf,
   setCaller,
-  classifyOrigin,
   rejectionProblem,
   type SessionCookie,
   addressOf,
@@ -20,6 +20,7 @@ import {
 import { requireNoQuery, requireNoInput, validated } from "../http/validated.js";
 import { HttpProblem } from "../http/problem.js";
 import { requireBody } from "../http/request-body.js";
+import type { Mesh } from "../mesh.js";
 import { routeOf, type Section } from "./endpoint.js";
 
 /** Longer than any token. */
@@ -60,6 +61,8 @@ export const sessionSection = {
     },
     logOut: {
       summary: "Log out of the dashboard",
+      description: "Ends the session on every gateway, and removes its cookie.",
+      errors: ["no_leader"],
       local: true,
       response: ({ session }) => session,
       handle: "manual",
@@ -70,12 +73,13 @@ export const sessionSection = {
 export interface SessionOptions {
   /** Undefined if no login is required. */
   readonly tokens: KnownTokens | undefined;
+  readonly mesh: Mesh;
   readonly cookie: SessionCookie;
   readonly lifetimeMs: number;
 }
 
 export function sessionRoutes(app: FastifyInstance, options: SessionOptions): void {
-  const { tokens, cookie, lifetimeMs } = options;
+  const { tokens, mesh, cookie, lifetimeMs } = options;
 
   app.get(routeOf("getSession").url, { preHandler: requireNoInput }, (request, reply) => {
     reply.header("cache-control", "no-store");
@@ -85,9 +89,6 @@ export function sessionRoutes(app: FastifyInstance, options: SessionOptions): vo
   app.post(routeOf("logIn").url, { preHandler: requireNoQuery }, async (request, reply) => {
     requireBody(request.body, "a JSON object");
     const { token } = validated(loginBody, request.body);
-    if (classifyOrigin(request) === "foreign") {
-      throw new HttpProblem(403, "forbidden", "login is allowed only from the gateway's own pages");
-    }
     // Authentication is disabled.
     if (tokens === undefined) return sessionResponseOf(callerOf(request), false);
     await tokens.prepare(token.trim());
@@ -107,11 +108,20 @@ export function sessionRoutes(app: FastifyInstance, options: SessionOptions): vo
     return sessionResponseOf(session.principal, true);
   });
 
-  app.delete(routeOf("logOut").url, { preHandler: requireNoInput }, (request, reply) => {
+  app.delete(routeOf("logOut").url, { preHandler: requireNoInput }, async (request, reply) => {
     reply.header("set-cookie", cookie.setCookieHeader("", 0));
     if (tokens === undefined) return sessionResponseOf(callerOf(request), false);
+    const session = tokens.endSession(cookie.sessionOf(request) ?? "");
+    if (session !== undefined)
+      await mesh.call("revokeToken", { name: "", ids: [], session }).catch(ignoreOlderLeader);
     return { name: null, takesToken: true, may: [] };
   });
+}
+
+/** Before mesh version 9, a session can end only on this gateway. Release 0.6 rejects the call for its empty `ids`. */
+function ignoreOlderLeader(error: unknown): void {
+  const code = error instanceof MeshRejection ? error.problem.code : undefined;
+  if (code !== "not_upgraded" && code !== "invalid_field") throw error;
 }
 
 /** The caller's name and rights, from which the dashboard decides what to offer. */

@@ -19,6 +19,14 @@ export class NodeFailure extends Error {
   readonly exitLine = this.message;
 }
 
+/** For a node without keys, which would store tasks unencrypted. */
+export function missingKeys(): NodeFailure {
+  return new NodeFailure(
+    "this mesh encrypts its tasks, but this node has no keys: set encryption.keysFile to the mesh's " +
+      'key file. If that is lost, create another with "taskmesh keys new"',
+  );
+}
+
 /** Converts an expected error to a NodeFailure, and returns any other unchanged. */
 export function asNodeFailure(error: unknown): unknown {
   const isExpected =

@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Socket } from "node:net";
 import { principalOfSocket, rejectionOf } from "../../security/access/principal.js";
+import { webPageCheck } from "../../security/access/web-pages.js";
 import { BindFailed, PortTaken } from "../../rpc/transport/errors.js";
 import { joinHostPort } from "../../contract/input/host-port.js";
 import type { TaskDepths } from "../../queue/statistics/task-statistics.js";
@@ -52,7 +53,8 @@ export async function exportMetrics(
     rejectionReason: (socket: Socket) =>
       rejectionOf(principalOfSocket(socket, config.mesh), "read")?.message,
   };
-  const serverOptions = { host, port, text, onError, certificates: tlsOptions };
+  const check = webPageCheck(config, certificates === undefined);
+  const serverOptions = { host, port, text, onError, check, certificates: tlsOptions };
   const server = await serveMetrics(serverOptions).catch((error: unknown) => {
     const isPortTaken = error instanceof Error && "code" in error && error.code === "EADDRINUSE";
     throw isPortTaken ? new PortTaken(host, port, error) : new BindFailed(host, port, error);

@@ -37,7 +37,7 @@ import { CommitNotices } from "../transport/commit-notices.js";
 import { PeerLinks } from "../transport/peer-links.js";
 import { committedLog, recentEntriesStart } from "../context/committed-log.js";
 import { StartIndex } from "../context/start-index.js";
-import { exitProcess } from "./errors.js";
+import { exitProcess, missingKeys } from "./errors.js";
 import { NodeAddresses, members } from "./node-addresses.js";
 import { createFitness, type Fitness } from "./node-fitness.js";
 import { createLogTime } from "./node-log-time.js";
@@ -236,6 +236,8 @@ function openLeader(
   startIndex: number,
   onLost: (reason: string) => void,
 ): QueueLeader {
+  // Ends the process. Followers keep running, so that turning encryption on cannot cost the quorum.
+  if (machine.version.isEncrypted && !keyring.isEnabled) throw missingKeys();
   const ownLog = {
     lastIndex: () => raft.lastIndex,
     termAt,

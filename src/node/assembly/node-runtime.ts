@@ -17,7 +17,6 @@ import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import { QueueNames } from "../leadership/queue-names.js";
 import { EarlySnapshots } from "../snapshots/early-snapshots.js";
 import { createErasure, createHealth, createReads, type NodeStage } from "./node-calls.js";
-import { isEncrypted } from "../../security/encryption/cipher.js";
 import { createSelfWatch, createEventReporter } from "./event-log-wiring.js";
 import { type Consensus, createConsensus, createProbes } from "./node-consensus.js";
 import { exitProcess } from "./errors.js";
@@ -213,7 +212,7 @@ interface LogFollowers {
 
 /** Notifies the node's components of applied entries, starting with the leader. */
 function followLog(
-  { storage, spans, keys }: NodeParts,
+  { storage, spans }: NodeParts,
   { machine, leadership }: Consensus,
   { agent, externalWorkers, feed, drain }: LogFollowers,
 ): void {
@@ -230,11 +229,6 @@ function followLog(
   });
   const startupSnapshotIndex = storage.snapshot()?.index;
   const startupIndex = storage.lastIndex();
-  machine.onApplied(({ index, term, changes }) => {
-    if (index <= startupIndex || keys.activeKey === undefined) return;
-    const submitted = changes.find((change) => change.kind === "submitted");
-    keys.observeEntry(term, submitted && isEncrypted(submitted.task.data));
-  });
   machine.onRestored(({ index }, tableIndex) => {
     agent.restored(
       index === startupSnapshotIndex ? Math.max(startupIndex, tableIndex) : startupIndex,

@@ -3,13 +3,12 @@
 // This folder assembles and shuts down a node. Each stateful component is a class. Wiring is grouped by what it
 // serves: the log and leadership (node-consensus.ts), the worker (node-worker.ts) and callers (node-calls.ts,
 // and node-server.ts for gRPC). node-runtime.ts starts and stops all of them.
-import { mkdir } from "node:fs/promises";
 import { hostname } from "node:os";
 import { dirname, join } from "node:path";
 import { shareWakeUps } from "../../platform/timers/repeat.js";
 import { openAccess, type ProcessAccess } from "../../security/access/process-access.js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
-import { ignoreInGit } from "../../platform/config/data-directory.js";
+import { ignoreInGit, makePrivateFolder } from "../../platform/config/data-directory.js";
 import type { Config } from "../../platform/config/schema.js";
 import type { OwnMesh } from "../../platform/discovery/registry-writer.js";
 import { Registry } from "../../platform/discovery/registry.js";
@@ -37,7 +36,7 @@ import { NodeKeys } from "../../security/encryption/node-keys.js";
 import { Keyring } from "../../security/encryption/keyring.js";
 import { watchCertificates } from "../../security/tls/certificate-watch.js";
 import { advertisedAddress } from "./node-parts.js";
-import { asNodeFailure, NodeFailure } from "./errors.js";
+import { asNodeFailure, missingKeys, NodeFailure } from "./errors.js";
 import { DiskWatch } from "../fitness/disk-watch.js";
 import { Instruments } from "../metrics/instruments.js";
 import { ensureMembership, type BootstrapOptions } from "../membership/cluster-bootstrap.js";
@@ -112,9 +111,7 @@ async function assemble(
   if (host !== undefined) cleanups.push(() => host.close());
   const handlers = createRegistry(config, host);
   const dir = join(config.nodes.dataDir, "nodes", id);
-  // Reading the log must not be a way around the tokens.
-  if (access.tokens !== undefined)
-    await mkdir(dirname(dir), { recursive: true, mode: 0o700 }).catch(() => undefined);
+  for (const folder of [dirname(dir), dir]) makePrivateFolder(folder);
   const instruments = config.metrics.enabled ? new Instruments() : undefined;
   const disk = new DiskWatch(dir);
   const storage = await openRaftStorage({
@@ -151,6 +148,7 @@ async function assemble(
     host: hostname(),
     pid: process.pid,
     startedAtMs: Date.now(),
+    ...(keyring.isEnabled && { hasKeys: true }),
   };
   const writer = registry.createWriter({ ...description, draining: false }, ownMeshOf(storage));
   cleanups.push(() => writer.stop());
@@ -161,6 +159,9 @@ async function assemble(
   const meshId = await bootstrapOrJoin(options, {
     ...{ address, registry, writer, storage, links, access },
   });
+  // The log of a new mesh does not show yet that it encrypts.
+  if (!keyring.isEnabled && registry.watch.records().some((one) => one.id !== id && one.hasKeys))
+    throw missingKeys();
   redis.setOwner(storage.identity ?? { meshId, supersedes: [] });
   const node = await runNode({
     ...{ config, id, port, logger },

@@ -2,11 +2,12 @@
 // gateways that follow them, and reports which of those have yet to confirm a change.
 import { EventEmitter, once } from "node:events";
 import { notLeaderError, QueueError, requireThat } from "../../contract/errors.js";
-import { notUpgraded, VERSION_7 } from "../../contract/input/mesh-versions.js";
+import { notUpgraded, VERSION_7, VERSION_9 } from "../../contract/input/mesh-versions.js";
 import type { ChangeTokensCommand } from "../../gen/mesh/v1/command.js";
 import type {
   AddTokenRequest,
   AddTokenResponse,
+  EndedSession,
   FollowTokensRequest,
   FollowTokensResponse,
   ListTokensResponse,
@@ -25,6 +26,8 @@ import { type Change, TokenRoster, type TokenRosterParts } from "./token-roster.
 
 /** Each takes 14 bytes in every snapshot, permanently. */
 const MAX_REVOKED = 100_000;
+/** Per token, so that a client that keeps logging out affects no other. */
+const MAX_ENDED_SESSIONS = 1_000;
 /** How long a change waits for the followers' confirmations. */
 const CONFIRM_WAIT_MS = 3_000;
 /** How long a new leader waits to learn the members' token files, and a new gateway to be logged. */
@@ -97,7 +100,8 @@ export class LeaderTokens implements TokenOperations {
     return { unconfirmed: await this.#awaitConfirmations(index) };
   }
 
-  async revoke({ name, ids }: RevokeTokenRequest): Promise<RevokeTokenResponse> {
+  async revoke({ name, ids, session }: RevokeTokenRequest): Promise<RevokeTokenResponse> {
+    if (session !== undefined) return this.#endSession(session);
     const areValid = ids.length > 0 && ids.every((id) => TOKEN_ID.test(id));
     requireThat(areValid, "ids", "must be one or more IDs of 12 hexadecimal digits");
     await this.#prepareChange();
@@ -137,6 +141,21 @@ export class LeaderTokens implements TokenOperations {
     // The table of a deposed leader could undo a revocation.
     await this.#confirmLeadership();
     return { changes: table.changes() };
+  }
+
+  async #endSession(session: EndedSession): Promise<RevokeTokenResponse> {
+    const { table, version } = this.#parts;
+    await this.#prepareChange();
+    if (version() < VERSION_9) throw notUpgraded("session", VERSION_9);
+    const index = await this.#change(() => {
+      const own = table.endedSessions.filter(({ owner }) => owner === session.owner);
+      if (own.some(({ digest }) => digest === session.digest)) return undefined;
+      if (own.filter(({ untilMs }) => untilMs > Date.now()).length < MAX_ENDED_SESSIONS)
+        return { endedSession: session };
+      const message = `${session.owner} has logged out of ${MAX_ENDED_SESSIONS} unexpired sessions, which is the maximum: revoke the token`;
+      throw new QueueError("overloaded", message);
+    });
+    return { unconfirmed: await this.#awaitConfirmations(index) };
   }
 
   /** After a failure, the next call of a follower tries again. */

@@ -29,5 +29,5 @@ export function keepCurrentTokens(
     saved !== undefined && continuations.includes(saved.meshId) && saved.index > table.index;
   const fromBackup = isOutdated ? [] : table.added.values();
   const added = [...fromBackup, ...(saved?.tokens ?? []).map(tokenMessage)];
-  table.restore([{ index, added, revokedIds, gateways: [...table.gateways] }]);
+  table.restore([{ ...table.changes(), index, added, revokedIds, gateways: [...table.gateways] }]);
 }

@@ -30,8 +30,11 @@ const gateway = z
     key: nonEmpty.optional().describe("Private key file for `certificate`."),
     clients: z
       .enum(["anybody", "certified"])
-      .default("anybody")
-      .describe("With TLS, whether the gateway accepts any client or requires a mesh certificate."),
+      .optional()
+      .describe(
+        "Whether the gateway requires a mesh certificate from its clients. Default: it does if " +
+          "the mesh has TLS and no tokens.",
+      ),
     readOnly: z
       .boolean()
       .default(false)
@@ -355,6 +358,26 @@ export const configSchema = incompleteConfigSchema.superRefine((config, context)
         'with "taskmesh certs init"), or enable this setting',
     );
   }
+  const isGatewayOpen = tokensFile === undefined && !requiresClientCertificate(config);
+  const hasHttps = hasTls || config.gateway.certificate !== undefined;
+  if (isGatewayOpen && hasHttps && !isLoopback(config.gateway.host) && !config.tls.insecure) {
+    reject(
+      "tls.insecure",
+      `gateway.host ${config.gateway.host} would serve anyone, because TLS alone does not authenticate ` +
+        'callers: set access.tokensFile (create it with "taskmesh tokens add"), or enable this setting',
+    );
+  }
+  if (config.gateway.clients === "certified" && !hasTls)
+    reject("gateway.clients", "has no effect without TLS: set tls.folder");
+  if (config.access.hidePayloads && tokensFile === undefined)
+    reject("access.hidePayloads", "has no effect without tokens: set access.tokensFile");
+  const keysUrl = URL.canParse(jwt?.keysUrl ?? "") ? new URL(jwt?.keysUrl ?? "") : undefined;
+  if (keysUrl?.protocol === "http:" && !isLoopback(keysUrl.hostname) && !config.tls.insecure) {
+    reject(
+      "access.jwt.keysUrl",
+      "would let anyone on the network supply the keys: use https://, or enable tls.insecure",
+    );
+  }
   // Mesh processes must be able to authenticate to each other.
   if (tokensFile !== undefined && !hasTls && meshTokenFile === undefined) {
     reject(
@@ -378,6 +401,15 @@ export const configSchema = incompleteConfigSchema.superRefine((config, context)
     );
   }
 });
+
+/** A mesh with TLS authenticates every caller: by token if it has tokens, and otherwise by certificate. */
+export function requiresClientCertificate(
+  config: Pick<Config, "gateway" | "tls" | "access">,
+): boolean {
+  const { clients } = config.gateway;
+  if (clients !== undefined) return clients === "certified";
+  return config.tls.folder !== undefined && config.access.tokensFile === undefined;
+}
 
 /** The servers that rely on the `tls` section and listen on a non-loopback address. */
 function exposedHosts({ nodes, gateway, metrics }: Config): string[] {

@@ -1,8 +1,8 @@
 // The security sections of the configuration.
 import { z } from "zod";
-import { milliseconds, integer, nonEmpty } from "./value-types.js";
+import { milliseconds, host, integer, nonEmpty } from "./value-types.js";
 
-// The `tls` section. Listening on a non-loopback address without TLS requires an explicit opt-in.
+// The `tls` section. Listening on a non-loopback address without TLS or authentication requires an explicit opt-in.
 
 export const tls = z
   .strictObject({
@@ -21,8 +21,8 @@ export const tls = z
       .boolean()
       .default(false)
       .describe(
-        "Allow listening on non-loopback addresses without TLS. Traffic can be intercepted " +
-          "and, without tokens, anyone who can connect has full access.",
+        "Allow listening on non-loopback addresses without TLS or authentication. Traffic can be " +
+          "intercepted and, without tokens, anyone who can connect has full access.",
       ),
   })
   .prefault({});
@@ -49,7 +49,9 @@ const jwt = z
       ),
     roles: z
       .array(
-        z.string().regex(/^.+=(submit|read|operate|admin)(:[\w.,-]+)?$/, 'must be "name=role"'),
+        z
+          .string()
+          .regex(/^.+=(submit|read|operate|admin|monitor)(:[\w.,-]+)?$/, 'must be "name=role"'),
       )
       .max(1_000)
       .default([])
@@ -79,6 +81,14 @@ export const access = z
           "authenticate to each other without TLS.",
       ),
     jwt: jwt.optional(),
+    allowedHosts: z
+      .array(host)
+      .max(100)
+      .default([])
+      .describe(
+        "Further host names under which the gateway and the metrics are served without TLS, " +
+          "such as a proxy's. Other public names are rejected, against DNS rebinding.",
+      ),
     sessionMs: milliseconds(60_000, 30 * 24 * HOUR_MS)
       .default(12 * HOUR_MS)
       .describe("Lifetime of a dashboard login session."),

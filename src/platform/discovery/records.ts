@@ -26,6 +26,8 @@ const nodeSchema = z.object({
   pid: z.int().min(0),
   startedAtMs: z.int().min(0),
   draining: z.boolean(),
+  /** Whether it has encryption keys. */
+  hasKeys: z.boolean().optional(),
   /** When its latest scheduled backup was taken. */
   backupAtMs: z.int().optional(),
   /** When the next one becomes overdue. Undefined if it has no schedule. */

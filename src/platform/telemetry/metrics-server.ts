@@ -25,6 +25,8 @@ export interface MetricsServerOptions {
   readonly text: () => Promise<string>;
   /** Called if collection fails. The scrape gets a 500 response. */
   readonly onError: (error: unknown) => void;
+  /** Returns why a request is forbidden, or undefined if it is not. */
+  readonly check: (request: IncomingMessage) => string | undefined;
   /** Default: no TLS. */
   readonly certificates?: MetricsCertificates | undefined;
 }
@@ -45,7 +47,7 @@ export interface MetricsServer {
 
 /** Starts listening. Rejects with the system error on failure. */
 export async function serveMetrics(options: MetricsServerOptions): Promise<MetricsServer> {
-  const { host, port, text, onError, certificates } = options;
+  const { host, port, text, onError, check, certificates } = options;
   let inFlight: Promise<string> | undefined;
   // Concurrent scrapes share one collection.
   const collectShared = (): Promise<string> =>
@@ -53,6 +55,11 @@ export async function serveMetrics(options: MetricsServerOptions): Promise<Metri
       inFlight = undefined;
     }));
   const server = createMetricsServer(certificates, (request, response) => {
+    const reason = check(request);
+    if (reason !== undefined) {
+      response.writeHead(403, { "content-type": "text/plain" }).end(`${reason}\n`);
+      return;
+    }
     respond(request, response, collectShared).catch((error: unknown) => {
       onError(error);
       response.writeHead(500).end("cannot collect metrics; see the log\n");

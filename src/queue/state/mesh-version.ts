@@ -2,6 +2,7 @@
 // only by applying the log, and never decreases. Each release can run alongside the previous one, and a node
 // that is too old exits with an explicit error.
 import type { CommandBatch } from "../../gen/mesh/v1/command.js";
+import type { VersionRecord } from "../../gen/mesh/v1/snapshot.js";
 
 /**
  * The latest version that this release supports. Increment it for any change to the log, snapshots, Redis or
@@ -34,16 +35,23 @@ export function requireSupported(version: number, source: string): number {
 
 export class MeshVersion {
   #active = FIRST_VERSION;
+  #isEncrypted = false;
 
   get active(): number {
     return this.#active;
+  }
+
+  /** Whether any leader has encrypted tasks. Like the version, this never reverts. */
+  get isEncrypted(): boolean {
+    return this.#isEncrypted;
   }
 
   /**
    * Applies the commands of an entry.
    * @throws VersionTooNew for an unknown command or version, which the node must not skip
    */
-  apply(index: number, { commands }: CommandBatch): void {
+  apply(index: number, { commands, encrypted = false }: CommandBatch): void {
+    this.#isEncrypted ||= encrypted;
     for (const { kind } of commands) {
       const isOperationUnknown =
         kind?.$case === "operate" &&
@@ -58,12 +66,13 @@ export class MeshVersion {
     }
   }
 
-  toSnapshot(): readonly number[] {
-    return [this.#active];
+  toSnapshot(): readonly VersionRecord[] {
+    return [{ active: this.#active, encrypted: this.#isEncrypted || undefined }];
   }
 
   /** Restores the version from a snapshot, which must be of a supported version. */
-  restore([version = FIRST_VERSION]: readonly number[]): void {
-    this.#active = Math.max(FIRST_VERSION, version);
+  restore([record]: readonly VersionRecord[]): void {
+    this.#active = Math.max(FIRST_VERSION, record?.active ?? 0);
+    this.#isEncrypted ||= record?.encrypted === true;
   }
 }

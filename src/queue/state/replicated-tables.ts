@@ -92,12 +92,7 @@ export function replicatedTables(tables: Tables): readonly ReplicatedTable[] {
       // First, so that a node that is too old reports the version instead of a decoding error.
       name: "version",
       isSetting: true,
-      records: () =>
-        version.toSnapshot().map((active) => VersionRecord.encode({ active }).finish()),
-      read: tableReader(
-        { decode: (one) => requireSupported(VersionRecord.decode(one).active, "the snapshot") },
-        (decoded) => version.restore(decoded),
-      ),
+      ...storedAs({ ...VersionRecord, decode: decodeVersion }, version),
     },
     {
       name: "assignments",
@@ -133,6 +128,12 @@ export function replicatedTables(tables: Tables): readonly ReplicatedTable[] {
     { name: "operations", isSetting: false, ...storedAs(OperationRecord, operations) },
     { name: "statistics", isSetting: false, ...storedAs(NodeStatistics, statistics) },
   ];
+}
+
+function decodeVersion(bytes: Uint8Array): VersionRecord {
+  const record = VersionRecord.decode(bytes);
+  requireSupported(record.active, "the snapshot");
+  return record;
 }
 
 function decodeRunningTask(record: Uint8Array): RunningTask {

@@ -2,6 +2,7 @@
 // no access. One HMAC round suffices because 256 bits cannot be guessed. A slow password hash would add cost to
 // every call.
 import {
+  createHash,
   createHmac,
   createPrivateKey,
   createPublicKey,
@@ -65,7 +66,7 @@ export function verifyToken(token: string, { id, salt, hash }: TokenRecord): boo
 
 /**
  * Creates a browser session for a token. Any gateway can verify it without storing state. It ends when it
- * expires or its token does.
+ * expires or its token does, or at logout.
  * @param untilMs milliseconds since the epoch
  */
 export function createSession(token: string, untilMs: number): string {
@@ -94,6 +95,13 @@ export function verifySession(text: string, { id, sessionKey }: TokenRecord): bo
   const key = createPublicKey({ key: der, format: "der", type: "spki" });
   const signature = Buffer.from(text.slice(lastDot + 1), "base64url");
   return verify(null, Buffer.from(text.slice(0, lastDot)), key, signature);
+}
+
+/** Identifies a session or a JWT. The signature is left out, because it has several valid spellings. */
+export function sessionDigest(text: string): string {
+  return createHash("sha256")
+    .update(text.slice(0, text.lastIndexOf(".")))
+    .digest("base64url");
 }
 
 function hashOf(salt: string, secret: string): Buffer {

@@ -6,7 +6,7 @@ import type { Right } from "../../contract/operations.js";
 
 export type { Right };
 
-export const ROLES = ["submit", "read", "operate", "admin", "mesh"] as const;
+export const ROLES = ["submit", "read", "operate", "admin", "monitor", "mesh"] as const;
 
 /** "mesh" is for nodes and gateways of a mesh without TLS. */
 export type Role = (typeof ROLES)[number];
@@ -21,11 +21,12 @@ export interface Grant {
 export type QueueScope = "all" | ReadonlySet<string>;
 
 const RIGHTS_BY_ROLE: Readonly<Record<Role, readonly Right[]>> = {
+  monitor: ["monitor"],
   submit: ["find", "submit"],
-  read: ["find", "read"],
-  operate: ["find", "read", "submit", "operate"],
-  admin: ["find", "read", "submit", "operate", "admin"],
-  mesh: ["find", "read", "submit", "operate", "admin", "mesh"],
+  read: ["find", "monitor", "read"],
+  operate: ["find", "monitor", "read", "submit", "operate"],
+  admin: ["find", "monitor", "read", "submit", "operate", "admin"],
+  mesh: ["find", "monitor", "read", "submit", "operate", "admin", "mesh"],
 };
 
 /**
@@ -51,7 +52,7 @@ export function grantsErrorOf(grants: readonly Grant[]): string | undefined {
   if (grants.length === 0) return "must grant at least one role";
   for (const { role, queues } of grants) {
     if (queues === undefined) continue;
-    if (role === "admin" || role === "mesh") {
+    if (role === "admin" || role === "monitor" || role === "mesh") {
       return `cannot scope ${role} to queues: it applies to the whole mesh`;
     }
     if (queues.length === 0) return `lists no queue after ${role}`;

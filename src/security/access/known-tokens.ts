@@ -1,10 +1,12 @@
 // Resolves tokens and their sessions to principals.
+import type { EndedSession } from "../../gen/mesh/v1/token.js";
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
 import {
   verifySession,
   verifyToken,
   parseSession,
   createSession,
+  sessionDigest,
   tokenIdOf,
 } from "./access-token.js";
 import type { GrantedPrincipal, Principal } from "./principal.js";
@@ -28,6 +30,8 @@ const UNDECIDED: Principal = {
   reason: "the token is unknown here, and the leader cannot be reached to check it",
   isUndecided: true,
 };
+
+const LOGGED_OUT = unauthenticated("was logged out: log in again");
 
 export interface NewSession {
   readonly text: string;
@@ -71,9 +75,10 @@ export class KnownTokens {
    */
   prepare(credential: string | undefined): Promise<void> | undefined {
     if (credential === undefined) return undefined;
-    const jwtVerifier = this.#jwtVerifierFor(credential);
-    if (jwtVerifier !== undefined) return jwtVerifier.verify(credential);
     const starting = this.#follower?.starting;
+    const jwtVerifier = this.#jwtVerifierFor(credential);
+    if (jwtVerifier !== undefined)
+      return starting?.then(() => jwtVerifier.verify(credential)) ?? jwtVerifier.verify(credential);
     const known = starting && this.set.get(tokenIdOf(credential));
     // The nodes need their token to elect the leader.
     return known !== undefined && isMeshToken(known.stored) ? undefined : starting;
@@ -82,7 +87,8 @@ export class KnownTokens {
   /** Returns the token's principal, or an unauthenticated one. */
   principalOfToken(token: string, nowMs = Date.now()): Principal {
     const jwtVerifier = this.#jwtVerifierFor(token);
-    if (jwtVerifier !== undefined) return jwtVerifier.principalOfToken(token, nowMs);
+    if (jwtVerifier !== undefined)
+      return this.#hasEnded(token) ? LOGGED_OUT : jwtVerifier.principalOfToken(token, nowMs);
     const id = tokenIdOf(token);
     const known = this.set.get(id);
     if (known === undefined && this.#mayBeNew(id)) return UNDECIDED;
@@ -102,6 +108,7 @@ export class KnownTokens {
       return unauthenticated("has expired: log in again");
     if (!this.#verify(text, known, verifySession))
       return unauthenticated("is invalid or has been revoked");
+    if (this.#hasEnded(text)) return LOGGED_OUT;
     const untilMs = Math.min(session.untilMs, known.expiresAtMs);
     return untilMs > nowMs ? known.principal : unauthenticated("has expired: log in again");
   }
@@ -139,7 +146,22 @@ export class KnownTokens {
     }
     const { expiresAtMs = 0 } = this.set.get(tokenIdOf(token)) ?? {};
     const untilMs = Math.min(nowMs + durationMs, expiresAtMs);
-    return { text: createSession(token, untilMs), principal, untilMs };
+    // The token's expiry is not signed, or the next login would repeat a session that was logged out.
+    return { text: createSession(token, nowMs + durationMs), principal, untilMs };
+  }
+
+  /** Ends a session in this process, and returns what the others need to do so. Undefined if it is invalid. */
+  endSession(text: string): EndedSession | undefined {
+    const principal = this.principalOfSession(text);
+    if (principal.kind !== "granted") return undefined;
+    const untilMs = parseSession(text)?.untilMs ?? this.#jwtVerifier?.expiryOf(text) ?? 0;
+    const ended = {
+      digest: sessionDigest(text),
+      owner: principal.name,
+      untilMs: Math.ceil(untilMs),
+    };
+    this.set.endSessions([ended]);
+    return ended;
   }
 
   /** Checks the file immediately. */
@@ -178,6 +200,10 @@ export class KnownTokens {
     return this.#isVerified(text, known)
       ? principal
       : (this.#invalidTokenLimiter.recordFailure(credential) ?? principal);
+  }
+
+  #hasEnded(text: string): boolean {
+    return this.set.hasEnded(() => sessionDigest(text));
   }
 
   #jwtVerifierFor(credential: string): JwtVerifier | undefined {

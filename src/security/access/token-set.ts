@@ -1,6 +1,6 @@
 // The tokens that a process accepts: those of its token file and those that the log has added, except those that the
 // log has revoked.
-import type { TokenChanges } from "../../gen/mesh/v1/token.js";
+import type { EndedSession, TokenChanges } from "../../gen/mesh/v1/token.js";
 import { WatchedFile, type WatchedFileOptions } from "./secret-files.js";
 import type { GrantedPrincipal } from "./principal.js";
 import { isMeshToken, readTokenFile, type StoredToken } from "./token-file.js";
@@ -24,6 +24,8 @@ export class TokenSet {
   /** Never shrinks, because a restored log can lack revocations. */
   readonly #revokedIds: Set<string>;
   #unloggedIds: readonly string[];
+  /** The expiry of each session that was logged out, by its digest. */
+  readonly #endedSessions = new Map<string, number>();
   #index = 0;
   #merged: Merged | undefined;
 
@@ -72,8 +74,20 @@ export class TokenSet {
     return this.#revokedIds.has(id);
   }
 
+  /** @param digest is called only if needed */
+  hasEnded(digest: () => string): boolean {
+    return this.#endedSessions.size > 0 && this.#endedSessions.has(digest());
+  }
+
+  endSessions(sessions: readonly EndedSession[]): void {
+    for (const { digest, untilMs } of sessions) this.#endedSessions.set(digest, untilMs);
+    for (const [digest, untilMs] of this.#endedSessions)
+      if (untilMs <= Date.now()) this.#endedSessions.delete(digest);
+  }
+
   /** Replaces the log's changes. The file is checked too, because the same command may have changed it. */
-  apply({ index, added, revokedIds }: TokenChanges): void {
+  apply({ index, added, revokedIds, endedSessions }: TokenChanges): void {
+    this.endSessions(endedSessions);
     this.#added = added.map(storedToken);
     const loggedIds = new Set(revokedIds);
     this.#unloggedIds = [...this.#revokedIds].filter((id) => !loggedIds.has(id));

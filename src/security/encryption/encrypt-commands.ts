@@ -42,6 +42,7 @@ export function encryptBatch(
     atMs,
     commands: commands.map(({ kind }) => ({ kind: encryptCommand(kind, keyring) })),
     version,
+    encrypted: keyring.isEnabled || undefined,
   };
 }
 

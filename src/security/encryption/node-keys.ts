@@ -21,8 +21,6 @@ export class NodeKeys implements KeyProvider {
   readonly #missing = new Set<string>();
   readonly #loggedReasons = new Set<string>();
   readonly #listeners = new Set<() => void>();
-  /** The leader's term, if it stored the last submission unencrypted. */
-  #plaintextTerm: number | undefined;
   #reportedProblem: string | undefined;
   #reloadedAtMs = Number.NEGATIVE_INFINITY;
 
@@ -53,17 +51,6 @@ export class NodeKeys implements KeyProvider {
     this.#log.warn(`cannot decrypt a task field: ${reason}`);
   }
 
-  /**
-   * Records an applied entry from the leader of `term`.
-   * @param isEncrypted whether its submitted task is encrypted, or undefined if it submits none
-   */
-  observeEntry(term: number, isEncrypted: boolean | undefined): void {
-    const isPlaintext = this.activeKey !== undefined && isEncrypted === false;
-    if (isPlaintext) this.#plaintextTerm = term;
-    else if (isEncrypted === true || term !== this.#plaintextTerm) this.#plaintextTerm = undefined;
-    this.#notifyIfProblemChanged();
-  }
-
   /** A problem that an operator must fix, if any. */
   get problem(): string | undefined {
     const missing = [...this.#missing].filter((id) => this.#file?.current.has(id) !== true);
@@ -71,8 +58,7 @@ export class NodeKeys implements KeyProvider {
     if (missing.length > 0) {
       return `some tasks are encrypted with ${missing.join(", ")}, which this node does not have: ${remedy}`;
     }
-    if (this.#plaintextTerm === undefined) return this.#file?.problem;
-    return `the leader has no keys and stores tasks unencrypted: ${remedy}`;
+    return this.#file?.problem;
   }
 
   /** Calls `listener` whenever `problem` has changed. */

@@ -111,8 +111,8 @@ describe.skipIf(chromiumPath === undefined)(
 
       expect((await fetch(`${url}/queues`, { headers: { cookie } })).status).toBe(200);
       expect(await pauseQueue({})).toBe(401);
-      expect(await pauseQueue({ origin: "https://elsewhere.example" })).toBe(401);
-      expect(await pauseQueue({ origin: "null" })).toBe(401);
+      expect(await pauseQueue({ origin: "https://elsewhere.example" })).toBe(403);
+      expect(await pauseQueue({ origin: "null" })).toBe(403);
       expect(await pauseQueue({ origin: url })).toBe(200);
     });
   },

@@ -24,14 +24,24 @@ const IDENTITIES: readonly CertificateOwner[] = [NODE, { role: "gateway" }, CLIE
 const RIGHTS_BY_CALLER: Readonly<Record<string, readonly string[]>> = {
   nothing: ["public"],
   "a wrong token": ["public"],
+  monitor: ["public", "monitor"],
   submit: ["public", "find", "submit"],
-  read: ["public", "find", "read"],
-  operate: ["public", "find", "read", "submit", "operate"],
-  admin: ["public", "find", "read", "submit", "operate", "admin"],
+  read: ["public", "find", "monitor", "read"],
+  operate: ["public", "find", "monitor", "read", "submit", "operate"],
+  admin: ["public", "find", "monitor", "read", "submit", "operate", "admin"],
   "a client's certificate": ["public"],
-  "a client's certificate, and the token read": ["public", "find", "read"],
-  "a gateway's certificate": ["public", "find", "read", "submit", "operate", "admin"],
-  "a node's certificate": ["public", "find", "read", "submit", "operate", "admin", "mesh"],
+  "a client's certificate, and the token read": ["public", "find", "monitor", "read"],
+  "a gateway's certificate": ["public", "find", "monitor", "read", "submit", "operate", "admin"],
+  "a node's certificate": [
+    "public",
+    "find",
+    "monitor",
+    "read",
+    "submit",
+    "operate",
+    "admin",
+    "mesh",
+  ],
 };
 const UNAUTHENTICATED_CALLERS = ["nothing", "a wrong token", "a client's certificate"];
 
@@ -52,6 +62,7 @@ describe("a mesh with certificates and tokens", () => {
       nothing: {},
       "a wrong token": { token: `${read.slice(0, -2)}AA` },
       submit: { token: tokens.add("submit", "submit") },
+      monitor: { token: tokens.add("monitor", "monitor") },
       read: { token: read },
       operate: { token: tokens.add("operate", "operate") },
       admin: { token: tokens.admin },

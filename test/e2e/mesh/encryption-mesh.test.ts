@@ -226,7 +226,10 @@ test("a node without the key reports it, runs no unreadable task and loses nothi
 
   const node = await mesh.follower();
   await mesh.stopNode(node);
-  await mesh.startNode(node, { encryption: {} });
+  await expect(mesh.startNode(node, { encryption: {} })).rejects.toThrow("this node has no keys");
+  const otherKeys = path.join(folder, "other.json");
+  updateKeyFile(otherKeys, () => [newKey(Date.now())]);
+  await mesh.startNode(node, { encryption: { keysFile: otherKeys } });
   await mesh.ready(3);
   await startWorker(node, { greet: ({ data }) => `Hello, ${String(data)}` });
 
@@ -254,8 +257,6 @@ test("a node without the key reports it, runs no unreadable task and loses nothi
       field,
     });
   }
-  await mesh.http.submit({ type: "process", data: "seen" });
-  await mesh.waitUntilDegraded(/the leader has no keys and stores tasks unencrypted/);
 
   await mesh.stopNode(node);
   await mesh.startNode(node);

@@ -31,7 +31,7 @@ describe("a mesh with TLS", () => {
   beforeAll(async () => {
     certificates = await TestCertificates.create("test", IDENTITIES);
     // On a busy machine, an election can outlast a test gateway's default retry period.
-    const gateway = { clients: "certified", retryForMs: 15_000 };
+    const gateway = { retryForMs: 15_000 };
     mesh = await startMesh({ certificates, gateway });
   });
 

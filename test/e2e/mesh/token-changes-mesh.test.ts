@@ -3,7 +3,9 @@
 import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
+import { pino } from "pino";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { startGateway } from "../../../src/gateway/gateway.js";
 import type { TaskToRun } from "../../../src/gen/mesh/v1/external_worker_service.js";
 import {
   WatchTasksRequest,
@@ -291,4 +293,35 @@ test("the audit log names token changes, and the rejected items of a call", asyn
       ]),
     );
   expect(entries()).not.toContain("Transact pay OK");
+});
+
+test("a logout ends its session on every gateway, and no other session", async () => {
+  const call = (url: string, method: string, cookie = "", body: string | null = null) =>
+    fetch(`${url}/session`, {
+      ...{ method, body },
+      headers: { cookie, origin: url, "content-type": "application/json" },
+    });
+  const logIn = async (): Promise<string> => {
+    const { headers } = await call(
+      mesh.http.url,
+      "POST",
+      "",
+      JSON.stringify({ token: machines.admin }),
+    );
+    return headers.get("set-cookie")?.split(";")[0] ?? "";
+  };
+  const [ended, kept] = [await logIn(), await logIn()];
+
+  expect((await call(mesh.http.url, "DELETE", ended)).status).toBe(200);
+
+  const config = {
+    ...mesh.config,
+    gateway: { ...mesh.config.gateway, host: "localhost", port: 0 },
+  };
+  const other = await startGateway({ config, logger: pino({ level: "silent" }) });
+  onTestFinished(() => other.stop());
+  for (const url of [mesh.http.url, `http://localhost:${other.port}`]) {
+    expect(await (await call(url, "GET", ended)).json()).toMatchObject({ name: null });
+    expect(await (await call(url, "GET", kept)).json()).toMatchObject({ name: "admin" });
+  }
 });

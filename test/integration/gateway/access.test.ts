@@ -166,8 +166,8 @@ describe("a gateway with tokens", () => {
     expect(await submit(SAME_ORIGIN)).toBe(201);
     expect(await submit({ ...SAME_ORIGIN, "sec-fetch-site": "same-origin" })).toBe(201);
     expect(await submit({})).toBe(401);
-    expect(await submit({ ...SAME_ORIGIN, origin: "https://elsewhere.example" })).toBe(401);
-    expect(await submit({ ...SAME_ORIGIN, "sec-fetch-site": "same-site" })).toBe(401);
+    expect(await submit({ ...SAME_ORIGIN, origin: "https://elsewhere.example" })).toBe(403);
+    expect(await submit({ ...SAME_ORIGIN, "sec-fetch-site": "same-site" })).toBe(403);
     const crossOrigin = { host: SAME_ORIGIN.host, origin: "https://elsewhere.example" };
     const login = { method: "POST", url: "/session", payload: { token: reader } } as const;
     expect((await send({ ...login, headers: crossOrigin })).statusCode).toBe(403);
@@ -188,7 +188,10 @@ describe("a gateway with tokens", () => {
       may: [{ right: "read", queues: null }],
     });
     expect(logout.headers["set-cookie"]).toContain("Max-Age=0");
-    expect((await send({ url: "/session" })).json()).toMatchObject({ name: null, may: [] });
+    expect((await send({ url: "/session", headers: { cookie } })).json()).toMatchObject({
+      name: null,
+      may: [],
+    });
   });
 
   it("audits changes and rejected attempts", async () => {

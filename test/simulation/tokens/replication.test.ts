@@ -211,6 +211,7 @@ test.for(["log", "snapshot"])(
       added: [kept.token],
       revokedIds: [revoked.token.id, filed.token.id],
       gateways: [],
+      endedSessions: [],
     });
 
     [leader, n2.reachesLeader, gateway.reachesLeader] = [n2, true, false];

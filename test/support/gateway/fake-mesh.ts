@@ -14,6 +14,7 @@ import { findMismatch } from "./openapi/description-check.js";
 
 export interface FakeMeshOptions {
   readonly nodes?: number;
+  readonly allowedHosts?: readonly string[];
   readonly retryForMs?: number;
   readonly limits?: {
     readonly batchItems?: number;
@@ -67,6 +68,7 @@ export class FakeMesh {
       mesh: this.#client,
       config: configSchema.parse({
         limits: options.limits ?? {},
+        access: { allowedHosts: options.allowedHosts },
         gateway: { readOnly: options.readOnly ?? false },
       }),
       directory,

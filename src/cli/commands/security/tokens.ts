@@ -19,7 +19,7 @@ export function tokensCommand(): Command {
         .argument("<name>", "token name")
         .option(
           "--role <role>",
-          "submit, read, operate or admin, optionally scoped to queues as in " +
+          "admin, monitor, or submit, read or operate, which can be scoped to queues as in " +
             "submit:mail,reports (repeatable)",
           (role: string, previous: readonly string[]) => [...previous, role],
           [],

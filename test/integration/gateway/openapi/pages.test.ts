@@ -5,7 +5,7 @@ import { FakeMesh } from "../../../support/gateway/fake-mesh.js";
 
 let mesh: FakeMesh;
 beforeAll(async () => {
-  mesh = await FakeMesh.start();
+  mesh = await FakeMesh.start({ allowedHosts: ["mesh.test"] });
 });
 afterAll(() => mesh.close());
 

@@ -6,7 +6,7 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { exportJWK, generateKeyPair, type JWTPayload, SignJWT } from "jose";
-import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
+import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { KnownTokens } from "../../../../src/security/access/known-tokens.js";
 import { JwtVerifier } from "../../../../src/security/access/jwt-verifier.js";
 import type { FileLog } from "../../../../src/security/access/secret-files.js";
@@ -68,6 +68,22 @@ test("the caller gets the roles that a claim names or maps to", async () => {
     ...ADA,
     grants: [{ role: "operate" }, { role: "submit", queues: ["mail"] }],
   });
+});
+
+test("a logout ends the JWT that served as the session", async () => {
+  const verifier = new JwtVerifier(
+    { keysFile, ...ISSUER, rolesClaim: "roles", roles: [] },
+    undefined,
+  );
+  const knownTokens = new KnownTokens({ file: tokens.file, jwtVerifier: verifier });
+  onTestFinished(() => knownTokens.close());
+  const token = await sign({ roles: ["read"] });
+  await knownTokens.prepare(token);
+
+  expect(knownTokens.endSession(token)).toMatchObject({ owner: "jwt:ada" });
+
+  expect(knownTokens.principalOfSession(token).kind).toBe("stranger");
+  expect(knownTokens.principalOfToken(token).kind).toBe("stranger");
 });
 
 test.for([

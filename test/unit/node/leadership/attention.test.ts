@@ -27,7 +27,7 @@ class Term {
     public nowMs = NOW_MS,
     version = 5,
   ) {
-    machine.version.restore([version]);
+    machine.version.restore([{ active: version }]);
     machine.types.declare({ name: "send", external: true });
     const now = (): number => this.nowMs;
     this.workers = new WorkerDirectory(1_000, nowMs, 0);

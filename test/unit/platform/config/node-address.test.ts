@@ -73,3 +73,26 @@ describe("the local address", () => {
     expect(gatewayUrl(config("::"))).toBe("http://[::1]:5000");
   });
 });
+
+describe("authentication", () => {
+  const https = { host: "0.0.0.0", certificate: "a.crt", key: "a.key" };
+  const secured = { folder: "certs" };
+  const tokens = { tokensFile: "tokens.json", meshTokenFile: "mesh.token" };
+  const jwt = { keysUrl: "http://id.example/keys", issuer: "a", audience: "b" };
+
+  it.each([
+    [{ gateway: https }, /^tls.insecure .*set access.tokensFile .*or enable this setting/],
+    [{ gateway: { host: "::", clients: "anybody" }, tls: secured }, /^tls.insecure .*anyone/],
+    [{ gateway: { clients: "certified" } }, /^gateway.clients .*set tls.folder/],
+    [{ access: { hidePayloads: true } }, /^access.hidePayloads .*set access.tokensFile/],
+    [{ access: { ...tokens, jwt } }, /^access.jwt.keysUrl .*https/],
+    [{ gateway: https, tls }, /^$/],
+    [{ gateway: https, access: tokens }, /^$/],
+    [{ gateway: https, tls: secured }, /^$/],
+  ])("of %j reports %s", (config, problem) => {
+    const issues = configSchema.safeParse(config).error?.issues ?? [];
+    expect(issues.map(({ path, message }) => `${path.join(".")} ${message}`).join()).toMatch(
+      problem,
+    );
+  });
+});

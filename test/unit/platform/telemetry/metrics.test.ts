@@ -5,6 +5,8 @@ import {
   type MetricsServer,
   serveMetrics,
 } from "../../../../src/platform/telemetry/metrics-server.js";
+import { configSchema } from "../../../../src/platform/config/schema.js";
+import { webPageCheck } from "../../../../src/security/access/web-pages.js";
 import { parseMetrics } from "../../../support/prometheus-text.js";
 
 describe("metrics", () => {
@@ -64,7 +66,8 @@ describe("the metrics server", () => {
   afterEach(() => server?.close());
 
   async function start(text: () => Promise<string>, onError = (): void => undefined) {
-    server = await serveMetrics({ host: "127.0.0.1", port: 0, text, onError });
+    const check = webPageCheck(configSchema.parse({}), true);
+    server = await serveMetrics({ host: "127.0.0.1", port: 0, text, onError, check });
     return `http://127.0.0.1:${server.port}`;
   }
 
@@ -72,11 +75,15 @@ describe("the metrics server", () => {
     const url = await start(() => Promise.resolve("a 1\n"));
 
     const response = await fetch(`${url}/metrics?name=a`);
-    const others = await Promise.all([fetch(url), fetch(`${url}/metrics`, { method: "POST" })]);
+    const others = await Promise.all([
+      fetch(url),
+      fetch(`${url}/metrics`, { method: "POST" }),
+      fetch(`${url}/metrics`, { headers: { origin: "https://elsewhere.example" } }),
+    ]);
 
     expect(response.headers.get("content-type")).toBe("text/plain; version=0.0.4; charset=utf-8");
     expect(await response.text()).toBe("a 1\n");
-    expect(others.map(({ status }) => status)).toEqual([404, 405]);
+    expect(others.map(({ status }) => status)).toEqual([404, 405, 403]);
   });
 
   test("returns 500 if collection fails, and keeps serving", async () => {

@@ -47,3 +47,13 @@ test("a snapshot of a later version is rejected, and one without a version is ve
 
   expect(version.active).toBe(1);
 });
+
+test("a mesh remembers that it encrypts, also across a snapshot", () => {
+  const [version, restored] = [new MeshVersion(), new MeshVersion()];
+  version.apply(1, { atMs: 1, commands: [], encrypted: true });
+  version.apply(2, { atMs: 2, commands: [] });
+
+  restored.restore(version.toSnapshot());
+
+  expect(restored.isEncrypted).toBe(true);
+});

@@ -46,9 +46,9 @@ describe("known tokens", () => {
     const added = readTokenFile(tokens.file).slice(-1).map(tokenMessage);
     const revokedIds = added.map(({ id }) => id);
     tokens.drop("leaked");
-    knownTokens.set.apply({ index: 9, added: [], revokedIds });
+    knownTokens.set.apply({ index: 9, added: [], revokedIds, endedSessions: [] });
 
-    knownTokens.set.apply({ index: 5, added, revokedIds: [] });
+    knownTokens.set.apply({ index: 5, added, revokedIds: [], endedSessions: [] });
 
     expect(knownTokens.principalOfToken(token).kind).toBe("stranger");
     expect(knownTokens.set.unloggedIds).toEqual(revokedIds);
