@@ -17,7 +17,7 @@ import { gatewayUrlsOf, searchingGateway } from "./connect/gateway-search.js";
 import { connectionOf, withConnectionString } from "./connect/named-mesh.js";
 import { withLocalRedisPassword } from "../launcher/redis/redis-password.js";
 import { withProgress } from "./terminal/progress.js";
-import { DURATION_RULE, isBareNumber, parseDurationMs } from "../contract/input/duration.js";
+import { DURATION_RULE, parseDurationMs } from "../contract/input/duration.js";
 import { markIfUnused } from "../platform/config/new-mesh.js";
 import type { TaskPage } from "../contract/resources/responses.js";
 
@@ -209,11 +209,8 @@ export function warn(message: string): void {
 /** Parses a duration option such as `250ms` or `1h30m` into milliseconds. */
 export function durationParser(flag: string): (text: string) => number {
   return (text) => {
-    const ms = parseDurationMs(text, "ms");
+    const ms = parseDurationMs(text);
     if (ms === undefined) throw usageError(`${flag} ${text}: ${DURATION_RULE}`);
-    if (ms > 0 && isBareNumber(text)) {
-      warn(`${flag}: ${text} has no unit and is read as milliseconds; write ${text}ms or ${text}s`);
-    }
     return ms;
   };
 }

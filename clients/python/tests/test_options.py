@@ -1,6 +1,5 @@
-"""Defaults, trace context and warnings for task and schedule options."""
+"""Defaults, trace context and validation of task and schedule options."""
 
-import asyncio
 from datetime import UTC, datetime
 from typing import Any
 from uuid import uuid4
@@ -48,21 +47,15 @@ def test_tracestate_reaches_the_handler() -> None:
     assert handle.result(timeout=60) == "a=1"
 
 
-def test_only_a_naive_run_at_warns() -> None:
+def test_an_ambiguous_time_is_rejected() -> None:
     aware = datetime(2020, 1, 1, tzinfo=UTC)
-    add.with_options(run_at=aware).submit(1).result(timeout=60)
-    with pytest.warns(UserWarning, match="run_at has no time zone") as caught:
-        handle = add.with_options(run_at=aware.replace(tzinfo=None)).submit(1)
-    assert caught.pop(UserWarning).filename == __file__
-    assert handle.result(timeout=60) == 2
-
-
-def test_only_an_ambiguous_schedule_warns() -> None:
-    name = uuid4().hex
-    app.schedules.put(name, "@daily", "add", paused=True)
-    with pytest.warns(UserWarning, match="BST") as caught:
-        app.schedules.put(name, "@daily", "add", paused=True, timezone="BST")
-    assert caught.pop(UserWarning).filename == __file__
-    with pytest.warns(UserWarning, match="BST"):
-        asyncio.run(app.schedules.aput(name, "@daily", "add", paused=True, timezone="BST"))
-    app.schedules.delete(name)
+    naive = aware.replace(tzinfo=None)
+    handle = add.with_options(run_at=aware).submit(1)
+    for call, message in [
+        (lambda: add.with_options(run_at=naive).submit(1), "run_at.*time zone"),
+        (lambda: handle.edit(run_at=naive), "run_at.*time zone"),
+        (lambda: list(app.list(until=naive)), "until.*time zone"),
+        (lambda: app.schedules.put(uuid4().hex, "@daily", "add", timezone="BST"), "ambiguous"),
+    ]:
+        with pytest.raises(RefusedError, match=message):
+            call()

@@ -9,7 +9,7 @@ const WEEKDAY_NUMBER = /(?<![/#\d])\d+/g;
 
 /**
  * Returns the expression in the stored syntax, unchanged if it needs no translation.
- * @throws RangeError with the cause if the stored syntax has no equivalent
+ * @throws RangeError with the cause if the stored syntax has no equivalent, or if schedulers disagree
  */
 export function translateCron(cron: string): string {
   const inputFields = fieldsOf(cron);
@@ -23,16 +23,12 @@ export function translateCron(cron: string): string {
     throw new RangeError("a year field is not supported");
   }
   const fields = isEventBridge(inputFields) ? fromEventBridge(inputFields) : inputFields;
+  if (fields.length >= 5) requireUnambiguousDays(fields);
   const maxima = FIELD_MAXIMA.slice(-fields.length);
   const translated = fields
     .map((field, at) => field.replace(/(?<=^|,)(\d+|[a-z]{3})\//gi, `$1-${maxima[at] ?? ""}/`))
     .join(" ");
   return translated === inputFields.join(" ") ? cron : translated;
-}
-
-/** Explains how a stored schedule may differ from what its author meant. */
-export function scheduleWarnings(cron: string, timezone: string): string[] {
-  return [cronWarning(cron), timeZoneWarning(timezone)].filter((text) => text !== undefined);
 }
 
 function fieldsOf(cron: string): string[] {
@@ -59,32 +55,19 @@ function fromEventBridge(fields: readonly string[]): string[] {
   return [...fields.slice(0, 4), weekday].map((field) => (field === "?" ? "*" : field));
 }
 
-function cronWarning(cron: string): string | undefined {
-  const fields = fieldsOf(cron);
-  if (fields.length < 5) return undefined;
-  if (isEventBridge(fields)) {
-    return `cron "${cron}" looks like an EventBridge expression but was stored with seconds as its first field; if that field is the minute, remove the last field and use weekday names`;
-  }
+function requireUnambiguousDays(fields: readonly string[]): void {
   const [day = "", , weekday = ""] = fields.slice(-3);
-  if (fields.length === 6 && day === "?" && weekday.search(WEEKDAY_NUMBER) >= 0) {
-    return `cron "${cron}" counts Monday as 1, while Quartz counts Sunday as 1; use names such as MON`;
+  if (day === "?" && weekday.search(WEEKDAY_NUMBER) >= 0) {
+    throw new RangeError(
+      "1 is Sunday in Quartz but Monday in Spring, so write weekdays as names, such as MON",
+    );
   }
-  const days = [day, weekday];
-  const matchesEither = !days.includes("*") && !days.includes("?") && !weekday.startsWith("+");
-  if (matchesEither && days.some((field) => field.startsWith("*"))) {
-    return `cron "${cron}" fires when either day field matches, while crontab requires both; write "+${weekday}" as the last field to require both`;
-  }
-  return undefined;
-}
-
-function timeZoneWarning(timezone: string): string | undefined {
-  const hint = "use a location such as Europe/London or America/New_York";
-  const [, sign, hours = ""] = /^Etc\/GMT([+-])([1-9]\d?)$/i.exec(timezone) ?? [];
-  if (sign !== undefined) {
-    return `timezone ${timezone} means UTC${sign === "+" ? "-" : "+"}${hours}; ${hint}`;
-  }
-  if (!/^(?!UCT|GMT)[A-Z]{2}T$/i.test(timezone)) return undefined;
-  // ICU accepts abbreviations with surprising meanings: BST is Bangladesh and AST is Alaska.
-  const { timeZone } = new Intl.DateTimeFormat("en", { timeZone: timezone }).resolvedOptions();
-  return `timezone ${timezone} is an abbreviation and is read as ${timeZone}; ${hint}`;
+  if ([day, weekday].some((field) => field === "*" || field === "?") || weekday.startsWith("+"))
+    return;
+  // Crontab fires on a listed day or on the weekday. With a step it requires both, as Spring always does, and
+  // the author of "1-7 * MON" means the first Monday.
+  if (fields.length === 5 && /^[\d,]+$/.test(day) && !weekday.startsWith("*")) return;
+  throw new RangeError(
+    `it could mean both day fields or either; for both, write "+${weekday}" as the last field; for either, use five fields and list the days, as in "0 9 1,2,3 * MON"`,
+  );
 }

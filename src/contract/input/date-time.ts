@@ -1,6 +1,7 @@
 // Parses dates for every text input. It accepts RFC 3339, plus offsets without a colon (+0100, +01) and times
 // without seconds.
-import { isBareNumber, parseDurationMs } from "./duration.js";
+import { requireThat } from "../errors.js";
+import { parseDurationMs } from "./duration.js";
 
 /** The range of valid years. */
 const FIRST_YEAR = 1970;
@@ -12,7 +13,7 @@ const DATE_TIME_PATTERN =
 const EXAMPLE = "2030-01-31T12:00:00Z";
 
 /** Follows a field name in an error message. */
-export const INSTANT_RULE: string = `must be an ISO 8601 time with a time zone such as ${EXAMPLE}, or seconds or milliseconds since 1970`;
+export const INSTANT_RULE: string = `must be an ISO 8601 time with a time zone such as ${EXAMPLE}, or a Unix timestamp of a recent or future date; for a delay, use delayMs`;
 
 export type ParsedDateTime =
   | { readonly kind: "time"; readonly atMs: number }
@@ -64,30 +65,32 @@ export function parseDateTime(text: string): ParsedDateTime {
   return { kind: "time", atMs };
 }
 
-/** Ten digits are the years 2001 to 2286 in seconds, but early 1970 in milliseconds. */
-function isUnixSeconds(timestamp: number): boolean {
-  return timestamp >= 1e9 && timestamp < 1e10;
-}
+/** A delay, a timestamp in seconds or a date in digits (20300131) is earlier, if it is read as milliseconds. */
+const EARLIEST_PLAUSIBLE_MS = Date.UTC(1990, 0);
 
-/** Converts a Unix timestamp in seconds or milliseconds to milliseconds. */
-export function timestampMs(timestamp: number): number {
-  return isUnixSeconds(timestamp) ? Math.round(timestamp * 1_000) : timestamp;
+/**
+ * Rejects a number that was not meant as milliseconds since the epoch. Zero is the past in every reading.
+ * @throws QueueError "invalid_field"
+ */
+export function requirePlausibleTime(field: string, atMs = 0): void {
+  const rule =
+    "is before 1990: pass a date or milliseconds since 1970, not seconds and not a duration";
+  requireThat(atMs === 0 || atMs >= EARLIEST_PLAUSIBLE_MS, field, rule);
 }
 
 /** Parses a date or a Unix timestamp into the milliseconds to send to a node. */
 export function parseInstant(value: string | number): ParsedDateTime {
   // Other digit strings, such as 20300131, are more likely dates than timestamps.
-  if (typeof value === "string" && !/^(\d{10}(\.\d+)?|\d{13})$/.test(value)) {
-    const parsed = parseDateTime(value);
-    // The node would read a date in early 1970 as a timestamp in seconds. Send an earlier time, which has the
-    // same effect.
-    return parsed.kind === "time" && isUnixSeconds(parsed.atMs)
-      ? { kind: "time", atMs: 1 }
-      : parsed;
-  }
-  const atMs = timestampMs(Number(value));
-  return Number.isInteger(atMs) && atMs >= 0 && atMs < Date.UTC(LAST_YEAR + 1, 0)
-    ? { kind: "time", atMs }
+  if (typeof value === "string" && !/^(\d{10}(\.\d+)?|\d{13})$/.test(value))
+    return parseDateTime(value);
+  const timestamp = Number(value);
+  // The years 2017 to 2049. A wider range would include a delay of two weeks or a month in milliseconds.
+  if (timestamp >= 1.5e9 && timestamp < 2.5e9)
+    return { kind: "time", atMs: Math.round(timestamp * 1_000) };
+  // Fourteen digits are a date and a time, such as 20300131120000.
+  const isInRange = timestamp === 0 || (timestamp >= EARLIEST_PLAUSIBLE_MS && timestamp < 1e13);
+  return isInRange && Number.isInteger(timestamp)
+    ? { kind: "time", atMs: timestamp }
     : invalid(INSTANT_RULE);
 }
 
@@ -97,11 +100,13 @@ export function parseTime(
   direction: "past" | "future",
   nowMs: number,
 ): ParsedDateTime {
-  const durationMs = isBareNumber(text) ? undefined : parseDurationMs(text, "ms");
-  if (durationMs !== undefined)
-    return parseInstant(
-      direction === "past" ? Math.max(0, nowMs - durationMs) : nowMs + durationMs,
-    );
+  // A bare 0 could mean now or 1970.
+  const durationMs = text.trim() === "0" ? undefined : parseDurationMs(text);
+  if (durationMs !== undefined) {
+    return direction === "past"
+      ? { kind: "time", atMs: Math.max(0, nowMs - durationMs) }
+      : parseInstant(nowMs + durationMs);
+  }
   const parsed = parseInstant(text);
   return parsed.kind === "refused" && parsed.reason.endsWith(EXAMPLE)
     ? invalid(`${parsed.reason}, or a duration such as 8h`)

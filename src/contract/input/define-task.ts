@@ -17,7 +17,7 @@ import { jsonFaultOf } from "./json-text.js";
 import { DEFAULT_QUEUE, isName, NAME_RULE, isUlid } from "./identifiers.js";
 import { isPlain, PLAIN_RULE } from "./text-rule.js";
 import { SUBMISSION_LIMITS as LIMITS } from "./request-limits.js";
-import { timestampMs } from "./date-time.js";
+import { requirePlausibleTime } from "./date-time.js";
 import { limitTracestate } from "./tracestate.js";
 import { type Payload, payloadText } from "../../wire/payload.js";
 
@@ -314,10 +314,10 @@ function resolveRunAtMs(
     "runAt",
     "cannot be combined with delayMs",
   );
-  const resolvedMs = runAtMs === undefined ? nowMs + (delayMs ?? 0) : timestampMs(runAtMs);
+  const resolvedMs = runAtMs ?? nowMs + (delayMs ?? 0);
   const field = runAtMs === undefined ? "delayMs" : "runAt";
   requireThat(delayMs === undefined || delayMs >= 0, "delayMs", "must not be negative");
-  requireThat(runAtMs === undefined || runAtMs >= 0, "runAt", "must not be before 1970");
+  requirePlausibleTime("runAt", runAtMs);
   requireThat(resolvedMs <= nowMs + LIMITS.aheadMs, field, "must be within ten years");
   return Math.max(resolvedMs, nowMs);
 }

@@ -15,19 +15,12 @@ const TERM = /(\d+(?:\.\d+)?) *([a-z]+) */giy;
 
 /** Follows a field name in an error message. */
 export const DURATION_RULE: string =
-  "must be a duration such as 500ms, 10s or 1h30m (units: w, d, h, m, s, ms, largest first)";
+  "must be a duration with a unit, such as 500ms, 10s or 1h30m (units: w, d, h, m, s, ms, largest first)";
 
-/** Whether the text is a number without a unit. */
-export function isBareNumber(text: string): boolean {
-  return /^\d+(\.\d+)?$/.test(text.trim());
-}
-
-/**
- * Returns whole milliseconds, or undefined if the text is not a duration.
- * @param bareUnit the unit of a number that has none
- */
-export function parseDurationMs(text: string, bareUnit: "ms" | "s"): number | undefined {
-  const terms = text.trim() + (isBareNumber(text) ? bareUnit : "");
+/** Returns whole milliseconds, or undefined if the text is not a duration. Only 0 needs no unit. */
+export function parseDurationMs(text: string): number | undefined {
+  const terms = text.trim();
+  if (terms === "0") return 0;
   let totalMs = 0;
   let consumed = 0;
   let previousUnitMs = Infinity;

@@ -7,7 +7,6 @@ import {
   type ScheduleState,
 } from "../../gen/mesh/v1/schedule.js";
 import type { SyncSchedulesResponse } from "../../gen/mesh/v1/schedule_service.js";
-import { scheduleWarnings } from "../input/cron-dialects.js";
 import {
   count,
   enumeration,
@@ -106,18 +105,13 @@ export const SCHEDULE = table<
   revision: count.example(1),
   createdAt: time.from((state) => state.createdAtMs),
   updatedAt: time.from((state) => state.updatedAtMs),
-  warnings: texts
-    .describe("Present if the expression or time zone may not mean what was intended.")
-    .optional()
-    .from(({ cron, timezone }) => scheduleWarnings(cron, timezone)),
 }).via((state: ScheduleState) => ({ ...state, ...requirePresent(state.schedule) }));
 
-export const SCHEDULE_SYNC = table<SyncSchedulesResponse>()({
+export const SCHEDULE_SYNC = table<SyncSchedulesResponse, "warnings">()({
   owner: text.example("billing"),
   created: texts.example(["billing:invoices"]),
   updated: texts,
   deleted: texts,
-  warnings: texts.optional(),
 });
 
 export type ScheduleSyncJson = JsonOf<typeof SCHEDULE_SYNC>;

@@ -1,5 +1,5 @@
 // Reads the fields of a form. Errors are sentences that the form can show.
-import { DURATION_RULE, isBareNumber, parseDurationMs } from "../../contract/input/duration.js";
+import { DURATION_RULE, parseDurationMs } from "../../contract/input/duration.js";
 import { scanJson } from "../../contract/input/json-scan.js";
 
 const MAX_CONFLICT_CHARS = 500;
@@ -23,9 +23,7 @@ export function fieldText(fields: FormData, name: string): string {
  * @throws Error if the text is not a duration. Only 0 needs no unit.
  */
 export function parseDurationField(title: string, text: string): number {
-  const ms = parseDurationMs(text, "ms");
-  if (ms !== 0 && isBareNumber(text))
-    throw new Error(`${title} needs a unit, such as ${text}s, ${text}m, ${text}h or ${text}d.`);
+  const ms = parseDurationMs(text);
   if (ms === undefined) throw new Error(`${title} ${DURATION_RULE}.`);
   return ms;
 }

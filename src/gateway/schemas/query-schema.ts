@@ -151,7 +151,7 @@ export function getRequestFrom(id: string, query: unknown, maxWaitMs: number): L
 }
 
 export function parseDurationParam(field: string, text: string, maxMs: number): number {
-  const ms = parseDurationMs(text, "s");
+  const ms = parseDurationMs(text);
   if (ms === undefined) {
     throw invalidField(field, DURATION_RULE);
   }

@@ -86,7 +86,6 @@ export const schedule = z.strictObject({
   revision: ignoredField,
   createdAt: ignoredField,
   updatedAt: ignoredField,
-  warnings: ignoredField,
 });
 
 /** The body of POST /schedules/sync. The node checks the names. */

@@ -21,23 +21,10 @@ export function submittedJson(
 ): string {
   const task = requirePresent(returnedTask);
   const differs = created ? [] : differences(task, request);
-  const warning =
-    (created ? undefined : keyConflictWarning(task, request)) ?? runAtWarning(request);
+  const warning = created ? undefined : keyConflictWarning(task, request);
   const differsJson = differs.length === 0 ? "" : `,"differs":${JSON.stringify(differs)}`;
   const warningsJson = warning === undefined ? "" : `,"warnings":${JSON.stringify([warning])}`;
   return `${unclosedTaskJson(task)},"durability":{"level":"quorum","index":${index}}${differsJson}${warningsJson}}`;
-}
-
-/** September 2001. Dates written as digits (20300131, 203001311200) and delays (60000) are below it. */
-const MIN_PLAUSIBLE_RUN_AT_MS = 1e12;
-
-/** Such values are valid timestamps, so they cannot be rejected. Zero is a common way to say "now". */
-function runAtWarning({ runAtMs = 0 }: SubmitTaskRequest): string | undefined {
-  if (runAtMs === 0 || runAtMs >= MIN_PLAUSIBLE_RUN_AT_MS) return undefined;
-  return (
-    `runAt was read as ${new Date(runAtMs).toISOString()}, so the task is due immediately; ` +
-    "write a date as 2030-01-31T00:00Z, or use delayMs for a delay"
-  );
 }
 
 // Reads the request headers that contribute to a submission.

@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from "node:util";
 import { isName } from "../../contract/input/identifiers.js";
 import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
 import { tryParse } from "../../contract/jobs.js";
-import { cronToStore, nextOccurrence } from "../../queue/schedules/cron.js";
+import { cronToStore, nextOccurrence, requireUnambiguousZone } from "../../queue/schedules/cron.js";
 import { messageOf } from "../../tooling/exit.js";
 import { type JsonObject, objectOf, textOf } from "../../tooling/gateway-client.js";
 import { hashOf, type StoredScheduler } from "../redis/redis-format.js";
@@ -130,7 +130,8 @@ function parseTimeMs(option: unknown): number {
 }
 
 function patternOf(repeat: JsonObject): string {
-  return textOf(repeat["pattern"] ?? repeat["cron"]);
+  // BullMQ reads "?" as "*". A schedule would take it for Quartz's notation.
+  return textOf(repeat["pattern"] ?? repeat["cron"]).replaceAll("?", "*");
 }
 
 /** @param isOccurrence false if `nextAtMs` may be the extra run requested by `immediately` */
@@ -155,6 +156,7 @@ function timingOf(
   const timezone = ownZone || (defaultZone ?? "UTC");
   let firstMs: number | undefined;
   try {
+    requireUnambiguousZone(timezone);
     firstMs = nextOccurrence(cronToStore(pattern, undefined), timezone, nextAtMs - 1);
   } catch (error) {
     return leftBehind(messageOf(error));

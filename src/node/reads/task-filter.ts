@@ -1,6 +1,6 @@
 // Validates the task filter of a request and converts it for the Redis reader.
 import { requireThat } from "../../contract/errors.js";
-import { timestampMs } from "../../contract/input/date-time.js";
+import { requirePlausibleTime } from "../../contract/input/date-time.js";
 import { isName, isUlid, NAME_RULE } from "../../contract/input/identifiers.js";
 import { SEARCH_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import { isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
@@ -79,6 +79,8 @@ export function taskFilterOf(requested: FilterMessage | undefined): TaskFilter {
       `must have 1 to ${externalIdLength} characters`,
     );
   }
+  for (const field of ["from", "to", "finishedFrom", "finishedTo"] as const)
+    requirePlausibleTime(field, rest[`${field}Ms`]);
   return {
     ...rest,
     waitingFor,
@@ -91,10 +93,6 @@ export function taskFilterOf(requested: FilterMessage | undefined): TaskFilter {
     error,
     // No task is stored as FAILED. It is the name that other queues use for dead tasks.
     statuses: statuses.map((status) => (status === TaskStatus.FAILED ? TaskStatus.DEAD : status)),
-    fromMs: rest.fromMs && timestampMs(rest.fromMs),
-    toMs: rest.toMs && timestampMs(rest.toMs),
-    finishedFromMs: rest.finishedFromMs && timestampMs(rest.finishedFromMs),
-    finishedToMs: rest.finishedToMs && timestampMs(rest.finishedToMs),
   };
 }
 

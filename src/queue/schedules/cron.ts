@@ -4,7 +4,7 @@
 // and all skipped times fire once, at the end of the gap.
 import { Cron, CronPattern } from "croner";
 import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
-import { QueueError } from "../../contract/errors.js";
+import { QueueError, requireThat } from "../../contract/errors.js";
 import { type TimeZone, timeZone } from "./time-zone.js";
 import { translateCron } from "../../contract/input/cron-dialects.js";
 
@@ -51,6 +51,18 @@ export function cronToStore(cron: string, current: string | undefined): string {
   } catch (cause) {
     throw invalidCron(cause);
   }
+}
+
+/**
+ * Rejects the names that `Intl` reads differently from people: BST is Bangladesh, EST has no daylight saving
+ * time, and Etc/GMT+1 is UTC-1.
+ *
+ * @throws QueueError "invalid_field"
+ */
+export function requireUnambiguousZone(timezone: string): void {
+  const isAmbiguous = /^((?!UCT|GMT)[A-Z]{2}T|Etc\/GMT[+-][1-9]\d?)$/i.test(timezone);
+  const rule = `${timezone} is ambiguous: use UTC, or a location such as Europe/London or America/New_York`;
+  requireThat(!isAmbiguous, "timezone", rule);
 }
 
 /** The first occurrence at or after `fromMs`. Searches from one offset change to the next. */

@@ -1,6 +1,7 @@
 // Validates a put request and turns it into a log command.
 import { ulid } from "ulid";
 import { QueueError, requireThat } from "../../contract/errors.js";
+import { requirePlausibleTime } from "../../contract/input/date-time.js";
 import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
 import type { PutScheduleCommand } from "../../gen/mesh/v1/command.js";
 import { MisfirePolicy, type Schedule } from "../../gen/mesh/v1/schedule.js";
@@ -9,7 +10,7 @@ import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { isPlaceholder } from "../../security/encryption/decrypt.js";
 import type { ScheduleRecord } from "../state/schedule-table.js";
-import { cronToStore, nextOccurrence, TIME_ZONE_RULE } from "./cron.js";
+import { cronToStore, nextOccurrence, requireUnambiguousZone, TIME_ZONE_RULE } from "./cron.js";
 import { isNativeZone } from "./time-zone.js";
 import { firstOccurrence, occurrenceAfter } from "./timing.js";
 
@@ -79,8 +80,8 @@ function mergeWithCurrent(
 }
 
 /**
- * Accepts an end time in the past, because an application that declares the schedule must still be able to
- * start.
+ * Accepts an end time in the past, and any value that is already stored, because an application that declares
+ * the schedule must still be able to start.
  */
 function checkTiming(schedule: Schedule, previous: Schedule | undefined): void {
   const { minEveryMs, maxEveryMs, occurrences } = SCHEDULE_LIMITS;
@@ -95,8 +96,12 @@ function checkTiming(schedule: Schedule, previous: Schedule | undefined): void {
   requireThat(isInRange, "everyMs", `must be ${minEveryMs} to ${maxEveryMs} (ten years)`);
   const isKnownZone = timezone === "UTC" || timezone === previous?.timezone;
   requireThat(isKnownZone || isNativeZone(timezone), "timezone", TIME_ZONE_RULE);
-  for (const [field, atMs] of Object.entries({ startAt: startAtMs, endAt: endAtMs })) {
-    requireThat(atMs >= 0 && atMs <= LATEST_MS, field, "must be in the years 1970 to 9999");
+  if (timezone !== previous?.timezone || schedule.cron !== previous.cron)
+    requireUnambiguousZone(timezone);
+  for (const field of ["startAt", "endAt"] as const) {
+    const atMs = schedule[`${field}Ms`] ?? 0;
+    if (atMs !== previous?.[`${field}Ms`]) requirePlausibleTime(field, atMs);
+    requireThat(atMs <= LATEST_MS, field, "must not be after 9999");
   }
   requireThat(endAtMs >= startAtMs, "endAt", "must not be before startAt");
   requireThat(limit >= 1 && limit <= occurrences, "limit", `must be 1 to ${occurrences}`);

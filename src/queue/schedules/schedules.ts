@@ -24,7 +24,6 @@ import { definePut, defineTemplate, type TaskTemplates } from "./define-schedule
 import { validateSyncRequest, defineSync, staleNames } from "./define-sync.js";
 import { type Fire, ScheduleClock } from "./schedule-clock.js";
 import { MAX_SCHEDULES, type ScheduleTable } from "../state/schedule-table.js";
-import { scheduleWarnings } from "../../contract/input/cron-dialects.js";
 import { MISFIRE_GRACE_MS, occurrenceAfter, remainingOf, timingOf } from "./timing.js";
 import type { OperationLog, OperationOutcome } from "../state/operation-table.js";
 
@@ -107,8 +106,7 @@ export class Schedules {
     });
     const { schedule: state, created } = PutScheduleResponse.decode(outcome.known.answer);
     if (state?.schedule === undefined) throw tooManySchedules("name");
-    const warning = warningsOf(state.schedule).join("\n") || undefined;
-    return { schedule: this.#toPublicState(state), created, warning };
+    return { schedule: this.#toPublicState(state), created };
   }
 
   /**
@@ -136,10 +134,7 @@ export class Schedules {
     });
     const response = SyncSchedulesResponse.decode(outcome.known.answer);
     if (response.owner === "") throw tooManySchedules("schedules");
-    const warnings = listedNames.flatMap((name) =>
-      warningsOf(table.get(name)?.schedule).map((warning) => `${name}: ${warning}`),
-    );
-    return { ...response, warnings };
+    return response;
   }
 
   /**
@@ -290,10 +285,6 @@ type Action = () => Promise<OperationOutcome>;
 
 function withTrace(task: TaskDefinition, traceOf: SchedulesParts["traceOf"]): TaskDefinition {
   return traceOf ? { ...task, traceparent: traceOf(task), tracestate: undefined } : task;
-}
-
-function warningsOf(schedule: Schedule | undefined): readonly string[] {
-  return schedule === undefined ? [] : scheduleWarnings(schedule.cron, schedule.timezone);
 }
 
 function requireName(name: string): void {

@@ -161,8 +161,6 @@ export class Schedules<Types extends TaskTypes> {
     requireString("name", name);
     const request = await this.#putRequest(name, definition);
     const response = await this.#request("putSchedule", request, options);
-    if (response.warning !== undefined)
-      process.emitWarning(`schedule ${name}: ${response.warning}`, "TaskmeshWarning");
     return scheduleFrom(requirePresent(response.schedule));
   }
 
@@ -190,12 +188,7 @@ export class Schedules<Types extends TaskTypes> {
       ),
     );
     const request = { owner, schedules: putRequests, takeOver };
-    const { created, updated, deleted, warnings } = await this.#request(
-      "syncSchedules",
-      request,
-      options,
-    );
-    for (const warning of warnings) process.emitWarning(`schedule ${warning}`, "TaskmeshWarning");
+    const { created, updated, deleted } = await this.#request("syncSchedules", request, options);
     return { created, updated, deleted };
   }
 
@@ -322,7 +315,6 @@ function scheduleFrom(state: ScheduleState): Schedule {
   const {
     revision: _revision,
     originAt: _originAt,
-    warnings: _warnings,
     failing: _failing,
     runs: _runs,
     ...schedule

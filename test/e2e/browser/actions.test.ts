@@ -330,7 +330,7 @@ describe.skipIf(chromiumPath === undefined)("a busy mesh in a browser (needs chr
     await button(page, "Edit…").click();
     await page.getByLabel("Start in").fill("30");
     await button(page, "Save").click();
-    await page.getByRole("alert").getByText("needs a unit").waitFor();
+    await page.getByRole("alert").getByText("with a unit").waitFor();
 
     const [waiting = ""] = await submitMany(1, { type: "approval" });
     await page.goto(page.url().replace(id, waiting));

@@ -322,7 +322,7 @@ describe("usage errors", () => {
     [["task"], "missing required argument 'id'"],
     [["frobnicate"], "unknown command 'frobnicate'"],
     [["tasks", "--limit", "many"], "--limit many: expected an integer from 1 to 1000"],
-    [["submit", "process", "--delay", "soon"], "--delay soon: must be a duration such as"],
+    [["submit", "process", "--delay", "soon"], "--delay soon: must be a duration with a unit"],
     [["submit", "process", "--run-at", "noon"], "--run-at noon: it must be an ISO 8601 time"],
     [["submit", "process", "--metadata", "ada"], '--metadata must be key=value, not "ada"'],
     [["chaos", "cut", "n1"], "missing required argument 'b'"],

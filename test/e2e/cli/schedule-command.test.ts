@@ -58,10 +58,11 @@ describe("taskmesh schedule", { timeout: 120_000 }, () => {
     });
   });
 
-  test("--pause lasts until --resume, and --paused until the next definition", async () => {
+  test("--pause lasts until --resume, and --paused until --replace", async () => {
     await schedule("held", ...definition, "--paused");
     expect((await schedule("held", "--queue", "other")).paused).toBe(true);
-    expect((await run("schedule", "held", ...definition)).stderr).toContain("was resumed");
+    expect((await schedule("held", ...definition)).paused).toBe(true);
+    expect((await schedule("held", ...definition, "--replace")).paused).toBe(false);
 
     await schedule("held", "--pause");
     expect((await schedule("held", ...definition)).paused).toBe(true);

@@ -89,10 +89,12 @@ test.each(["/tasks", "/tasks/batch"])(
 );
 
 test.each([
-  [20_300_131, true],
-  [203_001_311_200, true],
-  [0, false],
-  [1_700_000_000, false],
-])("runAt %d produces a warning: %s", async (runAt, warns) => {
-  expect("warnings" in (await mesh.http.submit({ type: "process", runAt }))).toBe(warns);
+  [3_600_000, 422],
+  ["1970-01-01T01:00Z", 422],
+  [0, 201],
+  [1_700_000_000, 201],
+])("runAt %j gets the status %d", async (runAt, status) => {
+  expect(await mesh.http.call("POST", "/tasks", { type: "process", runAt })).toMatchObject({
+    status,
+  });
 });

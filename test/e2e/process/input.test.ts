@@ -3,7 +3,7 @@ import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
-import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { type Client, connect } from "../../../src/sdk/client/index.js";
 import { cli, type ProcessResult } from "../../support/built-cli.js";
 import { freePorts } from "../../support/free-ports.js";
@@ -30,13 +30,11 @@ const runCli = (...args: string[]): Promise<ProcessResult> =>
   cli([...args, "--url", http.url, "--json"]);
 
 describe("tasks", () => {
-  test("runAt in Unix seconds is in the future over HTTP and gRPC", async () => {
+  test("runAt in Unix seconds is in the future", async () => {
     const seconds = Math.floor(Date.now() / 1_000) + 3_600;
     const expected = { status: "scheduled", runAt: new Date(seconds * 1_000).toISOString() };
 
     expect(await http.submit({ ...task, runAt: seconds })).toMatchObject(expected);
-    const { id } = await client.submit("process", null, { runAt: new Date(seconds) });
-    expect(await http.task(id)).toMatchObject(expected);
   });
 
   test("null options take their defaults", async () => {
@@ -103,37 +101,28 @@ describe("a resource that was read can be written back", () => {
   });
 });
 
-test("schedule warnings reach the SDK and the CLI", async () => {
-  const emitWarning = vi.spyOn(process, "emitWarning").mockReturnValue();
-  onTestFinished(() => emitWarning.mockRestore());
+test("the SDK's ambiguous times are rejected", async () => {
+  const fromSeconds = new Date(1_896_091_200);
 
-  await client.schedules.put("london", { cron: "@daily", timezone: "BST", task, paused: true });
-
-  expect(emitWarning).toHaveBeenCalledWith(
-    expect.stringContaining("Asia/Dhaka"),
-    "TaskmeshWarning",
-  );
-  expect((await runCli("schedule", "london")).stderr).toContain("Asia/Dhaka");
+  await expect(
+    client.schedules.put("london", { cron: "@daily", timezone: "BST", task }),
+  ).rejects.toMatchObject({ field: "timezone" });
+  await expect(client.submit("process", 1, { runAt: fromSeconds })).rejects.toMatchObject({
+    field: "runAt",
+  });
+  await expect(client.find({ from: fromSeconds })).rejects.toMatchObject({ field: "from" });
 });
 
 describe("the CLI", () => {
-  test("warns about a missing unit and broken JSON, and trims lists", async () => {
-    const { stdout, stderr } = await runCli(
-      "submit",
-      "process",
-      "{a:1}",
-      "--timeout=30",
-      "--delay=1d",
-      "--requires=gpu, eu",
-    );
+  test("rejects a missing unit and broken JSON", async () => {
+    expect((await runCli("submit", "process", "--timeout=30")).stderr).toContain("with a unit");
+    expect((await runCli("submit", "process", "{a:1}")).stderr).toContain("data is not JSON");
+  });
 
-    expect(JSON.parse(stdout)).toMatchObject({
-      timeoutMs: 30,
-      status: "scheduled",
-      requires: ["gpu", "eu"],
-    });
-    expect(stderr).toContain("write 30ms or 30s");
-    expect(stderr).toContain("because it is not JSON");
+  test("trims lists", async () => {
+    const { stdout } = await runCli("submit", "process", "--delay=1d", "--requires=gpu, eu");
+
+    expect(JSON.parse(stdout)).toMatchObject({ status: "scheduled", requires: ["gpu", "eu"] });
   });
 
   test("accepts 100/min", async () => {

@@ -94,5 +94,5 @@ test.each([
 });
 
 test.each([0, 1, 60_000, 90_061_001, 365 * 86_400_000])("%d ms is printed exactly", (ms) => {
-  expect(parseDurationMs(formatExactDuration(ms), "ms")).toBe(ms);
+  expect(parseDurationMs(formatExactDuration(ms))).toBe(ms);
 });

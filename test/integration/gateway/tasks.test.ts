@@ -225,7 +225,6 @@ describe("GET /tasks/{id}", () => {
   it.each([
     ["10s", 10_000],
     ["9500ms", 9_500],
-    ["10", 10_000],
   ])("waits for %s", async (wait, waitMs) => {
     const id = await submitTask();
 

@@ -15,6 +15,7 @@ from .gen.task_service_pb2 import SubmitTaskRequest
 
 DAY_MS = 86_400_000
 MAX_AHEAD_MS = 3_660 * DAY_MS
+YEAR_1990_MS = 631_152_000_000
 MAX_TYPE_LENGTH, MAX_TEXT_LENGTH = 128, 256
 MIN_LEASE_SECONDS, MAX_LEASE_SECONDS = 0.1, 3600
 MAX_PRIORITY, MAX_ATTEMPTS = 9, 1_000
@@ -91,7 +92,8 @@ def _check_times(task: SubmitTaskRequest) -> None:
     wait_ms = task.delay_ms
     if task.HasField("run_at_ms"):
         _require(not task.HasField("delay_ms"), "run_at", "cannot be combined with delay")
-        _require(task.run_at_ms >= 0, "run_at", "must not be before 1970")
+        is_plausible = task.run_at_ms == 0 or task.run_at_ms >= YEAR_1990_MS
+        _require(is_plausible, "run_at", "is before 1990: for a duration, use delay")
         wait_ms = max(0, task.run_at_ms - time.time_ns() // 1_000_000)
         _require(wait_ms <= MAX_AHEAD_MS, "run_at", "must be within ten years")
     if task.HasField("deadline_ms"):

@@ -12,7 +12,6 @@ import {
   clientCommand,
   type ClientOptions,
   gatewayOf,
-  warn,
   printPage,
   type PageOptions,
 } from "../../context.js";
@@ -138,7 +137,7 @@ export function scheduleCommand(): Command {
     .option("--concurrency-key <key>", "task concurrency key")
     .option("--skip-missed", "skip runs that were missed by more than a minute")
     .option("--no-skip-missed", "submit one task for all missed runs (default)")
-    .option("--paused", "define the schedule as paused, until it is defined again without this")
+    .option("--paused", "define the schedule as paused, until it is resumed or replaced")
     .option("--replace", "reset the fields that are not specified, instead of keeping them")
     .option("--pause", "pause the schedule, even if it is defined again")
     .option("--resume", "end any pause")
@@ -153,10 +152,9 @@ async function list(options: ListOptions): Promise<void> {
     gatewayOf(options),
     `/schedules${queryStringOf({ limit, cursor })}`,
   );
-  printPage(options, response, response.schedules, "no schedules", (schedules) => {
-    schedules.forEach(printWarnings);
-    return table(COLUMNS, schedules.map(scheduleRow));
-  });
+  printPage(options, response, response.schedules, "no schedules", (schedules) =>
+    table(COLUMNS, schedules.map(scheduleRow)),
+  );
 }
 
 async function sync(options: ListOptions): Promise<void> {
@@ -169,7 +167,6 @@ async function sync(options: ListOptions): Promise<void> {
     method: "POST",
     body,
   });
-  for (const warning of result.warnings ?? []) warn(`schedule ${textOf(warning)}`);
   const changes = (["created", "updated", "deleted"] as const).flatMap((change) =>
     result[change].map((name) => `${change} ${textOf(name)}`),
   );
@@ -189,11 +186,6 @@ function readSchedules(file: string): unknown {
     const reason = messageOf(error);
     throw usageError(`--sync ${file}: ${reason}`);
   }
-}
-
-function printWarnings({ name, warnings }: ScheduleJson): void {
-  if (!Array.isArray(warnings)) return;
-  for (const warning of warnings) warn(`schedule ${textOf(name)}: ${textOf(warning)}`);
 }
 
 function scheduleRow(one: ScheduleJson): string[] {
@@ -224,11 +216,10 @@ async function schedule(name: string, options: ScheduleOptions): Promise<void> {
     return;
   }
   const response = await send(gateway, path, action, options);
-  printWarnings(response);
   if (options.json === true) printJson(response);
   else {
     const rows = Object.entries(response)
-      .filter(([key]) => key !== "warnings" && key !== "runs")
+      .filter(([key]) => key !== "runs")
       .map(([key, value]) => [key, textOf(value)] as const);
     printLines(formatPairs(rows));
     const runs = objectsOf(response.runs).map(({ at, outcome, taskId }) => [
@@ -291,8 +282,6 @@ async function edit(
   const changes = Object.entries({ type, queue, concurrencyKey, data }).filter(
     ([, value]) => value !== undefined,
   );
-  // As in a PUT, a definition without --paused resumes a schedule that an earlier definition paused.
-  const staysPaused = !isDefinition && current?.paused === true;
   const body = {
     // Omitted fields are kept, and a gateway of an earlier release would reject them.
     cron: cron ?? (every === undefined ? current?.cron : undefined),
@@ -302,14 +291,10 @@ async function edit(
     limit: fieldUpdate(options.limit, existing?.limit),
     timezone: timezone ?? current?.timezone,
     task: { ...current?.task, ...Object.fromEntries(changes) },
-    paused: options.paused ?? (staysPaused || undefined),
+    paused: options.paused ?? (current?.paused === true || undefined),
     misfire: skipMissed === undefined ? current?.misfire : skipMissed ? "skip" : "once",
   };
-  const saved = await callGateway<ScheduleJson>(gateway, path, { method: "PUT", body });
-  if (current?.paused === true && !saved.paused) {
-    warn("the schedule was resumed, because it was defined again without --paused");
-  }
-  return saved;
+  return callGateway(gateway, path, { method: "PUT", body });
 }
 
 async function find(gateway: GatewayClient, path: string): Promise<ScheduleJson | undefined> {

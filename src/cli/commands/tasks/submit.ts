@@ -155,14 +155,14 @@ function debounceOf(options: SubmitOptions): object | undefined {
 /**
  * Parses valid JSON, and returns any other text as a string.
  *
- * @throws ExitError for JSON that would not survive a round trip
+ * @throws ExitError for a malformed object or array, and for JSON that would not survive a round trip
  */
 export function parseData(text: string): unknown {
   const fault = jsonFaultOf(text);
   if (fault === undefined) return JSON.parse(text);
   if (fault.kind === "syntax") {
-    if (/^\s*'?[[{]/.test(text)) warn(`data is sent as a string, because it ${fault.problem}`);
-    return text;
+    if (!/^\s*'?[[{]/.test(text)) return text;
+    throw usageError(`data ${fault.problem}; to send it as text, quote it as a JSON string`);
   }
   throw usageError(`${["data", ...fault.path].join(".")} ${fault.problem}`);
 }

@@ -50,7 +50,7 @@ export function selectRange(fromMs: number, toMs: number): void {
 
 function fieldOf(param: string): string {
   const parsed = parseTime(param, "past", 0);
-  const isDate = parsed.kind === "time" && parseDurationMs(param, "ms") === undefined;
+  const isDate = parsed.kind === "time" && parseDurationMs(param) === undefined;
   return isDate ? formatDateTime(parsed.atMs) : param;
 }
 

@@ -2,7 +2,6 @@
 import { formatDateTime, formatDuration } from "../../components/age.js";
 import { reasonOf } from "../../state/calls.js";
 import { occurrenceAfter, type Timing } from "../../../queue/schedules/timing.js";
-import { scheduleWarnings } from "../../../contract/input/cron-dialects.js";
 
 const MAX_SHOWN = 5;
 const WEEKDAY_FORMAT = new Intl.DateTimeFormat("en-GB", { weekday: "short" });
@@ -22,47 +21,33 @@ export interface OccurrencesProps {
 }
 
 export function Occurrences({ preview, nowMs }: OccurrencesProps) {
-  let upcoming: Upcoming;
+  let times: readonly number[];
   try {
-    upcoming = upcomingOf(preview());
+    times = upcomingOf(preview());
   } catch (error) {
     return <p role="alert">{reasonOf(error)}</p>;
   }
-  const { times, warnings } = upcoming;
   if (times.length === 0) return <p>No runs are left.</p>;
   return (
-    <>
-      {warnings.map((warning) => (
-        <p key={warning} role="note">
-          Warning: {warning}.
-        </p>
+    <ol class="occurrences" aria-label="Next occurrences">
+      {times.map((atMs) => (
+        <li key={atMs}>
+          <time class="figure" dateTime={new Date(atMs).toISOString()}>
+            {WEEKDAY_FORMAT.format(atMs)} {formatDateTime(atMs)}
+          </time>
+          <span class="aside">in {formatDuration(atMs - nowMs)}</span>
+        </li>
       ))}
-      <ol class="occurrences" aria-label="Next occurrences">
-        {times.map((atMs) => (
-          <li key={atMs}>
-            <time class="figure" dateTime={new Date(atMs).toISOString()}>
-              {WEEKDAY_FORMAT.format(atMs)} {formatDateTime(atMs)}
-            </time>
-            <span class="aside">in {formatDuration(atMs - nowMs)}</span>
-          </li>
-        ))}
-      </ol>
-    </>
+    </ol>
   );
 }
 
-interface Upcoming {
-  readonly times: readonly number[];
-  readonly warnings: readonly string[];
-}
-
-function upcomingOf({ timing, remaining, fromMs }: Preview): Upcoming {
+function upcomingOf({ timing, remaining, fromMs }: Preview): number[] {
   const times: number[] = [];
   while (times.length < Math.min(MAX_SHOWN, remaining ?? MAX_SHOWN)) {
     const atMs = occurrenceAfter(timing, times.at(-1) ?? fromMs - 1);
     if (atMs === undefined) break;
     times.push(atMs);
   }
-  const { cron, timezone } = timing;
-  return { times, warnings: scheduleWarnings(cron, timezone) };
+  return times;
 }

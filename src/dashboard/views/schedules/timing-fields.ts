@@ -3,11 +3,10 @@ import { parseDateTime } from "../../../contract/input/date-time.js";
 import {
   DURATION_RULE,
   formatExactDuration,
-  isBareNumber,
   parseDurationMs,
 } from "../../../contract/input/duration.js";
 import type { ScheduleJson } from "../../../contract/resources/schedule.js";
-import { cronToStore } from "../../../queue/schedules/cron.js";
+import { cronToStore, requireUnambiguousZone } from "../../../queue/schedules/cron.js";
 import { formatDateTime, localTimeToIso } from "../../components/age.js";
 import type { Preview } from "./occurrences.js";
 
@@ -60,6 +59,7 @@ export function previewOf(
   nowMs: number,
 ): Preview {
   const { cron, everyMs, timezone, startAt, endAt, limit } = settings;
+  if (timezone !== stored?.timezone || cron !== stored.cron) requireUnambiguousZone(timezone);
   const startAtMs = msOf(startAt);
   const keptOrigin = stored?.everyMs === everyMs ? (stored.originAt ?? stored.nextAt) : null;
   const originMs = startAtMs ?? msOf(keptOrigin) ?? msOf(stored?.lastFiredAt) ?? nowMs;
@@ -76,7 +76,7 @@ export function previewOf(
 }
 
 function parseIntervalMs(text: string): number {
-  const ms = isBareNumber(text) ? undefined : parseDurationMs(text, "s");
+  const ms = parseDurationMs(text);
   if (ms === undefined || ms === 0) throw new Error(`The interval ${DURATION_RULE}.`);
   return ms;
 }

@@ -1,10 +1,18 @@
 // Tests the formats listed in docs/reference/formats.md.
 import { describe, expect, test } from "vitest";
 import { submissionOf } from "../../../../src/dashboard/views/tasks/submission.js";
-import { scheduleWarnings } from "../../../../src/contract/input/cron-dialects.js";
-import { parseInstant, timestampMs } from "../../../../src/contract/input/date-time.js";
+import { parseInstant } from "../../../../src/contract/input/date-time.js";
 import { parseDurationMs } from "../../../../src/contract/input/duration.js";
-import { cronToStore, nextOccurrence } from "../../../../src/queue/schedules/cron.js";
+import {
+  cronToStore,
+  nextOccurrence,
+  requireUnambiguousZone,
+} from "../../../../src/queue/schedules/cron.js";
+import { definePut } from "../../../../src/queue/schedules/define-schedule.js";
+import type { Schedule } from "../../../../src/gen/mesh/v1/schedule.js";
+import { PutScheduleRequest } from "../../../../src/gen/mesh/v1/schedule_service.js";
+import type { ScheduleRecord } from "../../../../src/queue/state/schedule-table.js";
+import { definition } from "../../../support/queue/redis/applied-log.js";
 
 describe("durations", () => {
   test.each([
@@ -16,15 +24,14 @@ describe("durations", () => {
     ["250ms", 250],
     ["0.1ms", 1],
     ["0", 0],
-    ["30", 30_000],
   ])("%s is %i ms", (text, ms) => {
-    expect(parseDurationMs(text, "s")).toBe(ms);
+    expect(parseDurationMs(text)).toBe(ms);
   });
 
-  test.each(["", "1M", "1mo", "1h30", "1,5h", "-1s", "1m1m", "1:30", "1e3", "9".repeat(20)])(
+  test.each(["", "30", "1M", "1mo", "1h30", "1,5h", "-1s", "1m1m", "1:30", "1e3", "9".repeat(20)])(
     "%j is rejected",
     (text) => {
-      expect(parseDurationMs(text, "s")).toBeUndefined();
+      expect(parseDurationMs(text)).toBeUndefined();
     },
   );
 });
@@ -41,17 +48,20 @@ describe("dates", () => {
     expect(parseInstant(value)).toEqual({ kind: "time", atMs: Date.UTC(2030, 0, 31, 12) });
   });
 
-  test.each(["20300131", "2030-01-31", "01/02/2030", 1_896_091_200_000_000, -1])(
-    "%j is rejected",
-    (value) => {
-      expect(parseInstant(value).kind).toBe("refused");
-    },
-  );
-
-  test("an ISO date in early 1970 stays in the past", () => {
-    const parsed = parseInstant("1970-01-23T00:00Z");
-
-    expect(parsed.kind === "time" && timestampMs(parsed.atMs)).toBeLessThan(Date.UTC(1971, 0));
+  test.each([
+    "20300131",
+    "2030-01-31",
+    "01/02/2030",
+    1_896_091_200_000_000,
+    -1,
+    3_600_000,
+    14 * 86_400_000,
+    30 * 86_400_000,
+    20_300_131,
+    203_001_311_200,
+    20_300_131_120_000,
+  ])("%j is rejected", (value) => {
+    expect(parseInstant(value).kind).toBe("refused");
   });
 });
 
@@ -67,11 +77,14 @@ describe("cron", () => {
     ["0/15 * * * *", "0-59/15 * * * *", "01-01T00:15"],
     ["0 5/20 1/6 * * ?", "0 5-59/20 1-23/6 * * ?", "01-01T01:05"],
     ["0 0 1 FEB/3 *", "0 0 1 FEB-12/3 *", "02-01T00:00"],
+    ["0 0 12 * * 2", "0 0 12 * * 2", "01-06T12:00"],
+    ["0 0 12 ? * MON#2", "0 0 12 ? * MON#2", "01-12T12:00"],
+    ["30 4 3,15 * 5", "30 4 3,15 * 5", "01-02T04:30"],
+    ["0 9 1-7 * +MON", "0 9 1-7 * +MON", "01-05T09:00"],
     ["10-30/5  * * * *", "10-30/5  * * * *", "01-01T00:10"],
   ])("%s is stored as %s", (typed, stored, first) => {
     expect(cronToStore(typed, undefined)).toBe(stored);
     expect(nextOccurrence(stored, "UTC", THURSDAY)).toBe(Date.parse(`2026-${first}Z`));
-    expect(scheduleWarnings(stored, "UTC")).toEqual([]);
   });
 
   test("a stored expression keeps its meaning when it is written back", () => {
@@ -93,19 +106,41 @@ describe("cron", () => {
     ["0 12 * * ? 2030", "year"],
     ["0 12 ? * 0 *", "1 (Sunday)"],
     ["CRON_TZ=UTC 0 0 * * *", "in timezone"],
+    ["0 0 12 ? * 2", "Quartz"],
+    ["0 12 ? * 6L", "Quartz"],
+    ["0 0 */2 * 1", '"+1"'],
+    ["0 9 1-7 * MON", '"+MON"'],
+    ["0 0 9 13 * FRI", '"+FRI"'],
     ["0 0 32 * *", "day: 32"],
   ])("%s is rejected with its cause", (cron, cause) => {
     expect(() => nextOccurrence(cronToStore(cron, undefined), "UTC", 0)).toThrow(cause);
   });
 
-  test.each([
-    ["0 12 * * ? *", "UTC", "EventBridge"],
-    ["0 0 12 ? * 2", "UTC", "Quartz"],
-    ["0 0 */2 * 1", "UTC", '"+1"'],
-    ["@daily", "BST", "Asia/Dhaka"],
-    ["@daily", "Etc/GMT+1", "UTC-1"],
-  ])("%s in %s has a warning", (cron, zone, text) => {
-    expect(scheduleWarnings(cron, zone)).toEqual([expect.stringContaining(text)]);
+  test.each(["BST", "ist", "EST", "CET", "Etc/GMT+1"])("the zone %s is rejected", (zone) => {
+    expect(() => requireUnambiguousZone(zone)).toThrow("Europe/London");
+  });
+
+  test.each(["UTC", "GMT", "Etc/GMT", "Japan", "Asia/Dhaka"])("the zone %s is accepted", (zone) => {
+    expect(() => requireUnambiguousZone(zone)).not.toThrow();
+  });
+
+  test("a stored schedule with two readings can be declared again, but not retimed", () => {
+    const request = PutScheduleRequest.decode(new Uint8Array());
+    const put = (timing: object, stored?: Schedule) =>
+      definePut(
+        { ...request, ...timing },
+        {
+          template: definition("a"),
+          nowMs: THURSDAY,
+          current: stored && ({ schedule: stored } as ScheduleRecord),
+        },
+      );
+    const timing = { cron: "0 0 9 ? * 2", timezone: "BST", startAtMs: 5 };
+    const stored = { ...put({ cron: "@daily" }).schedule, ...timing } as Schedule;
+
+    expect(put(timing, stored).nextAtMs).toBe(Date.parse("2026-01-06T03:00Z"));
+    expect(() => put({ ...timing, cron: "0 9 * * *" }, stored)).toThrow("BST is ambiguous");
+    expect(() => put({ ...timing, startAtMs: 6 }, stored)).toThrow("startAt is before 1990");
   });
 });
 

@@ -46,7 +46,7 @@ const HTTP_BODIES: readonly object[] = [
   { type: "process", delayMs: 60_000 },
   { type: "process", delayMs: 60_000, data: 1 },
   { type: "process", runAt: NOW_MS + 60_000 },
-  { type: "process", runAt: 5 },
+  { type: "process", runAt: 0 },
   { type: "process", deadlineMs: 9_000 },
   { type: "process", deadlineMs: 9_000, data: false },
   { type: "process", requires: ["gpu", "a b"] },

@@ -32,11 +32,11 @@ from ..steps.mode import Mode, block_on
 from ..steps.workflow.handle_waits import HandleWait
 from ..steps.workflow.workflow_family import WorkflowFamily
 from ..task_info import Status, StepFailure, StepInfo, TaskInfo
-from ..times import Duration, milliseconds, seconds_of
+from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds, seconds_of
 from ..transport.connection import Connection, with_timeout
 from ..transport.writer import name_writer
 from ..values import MismatchError, json_of, restore
-from .option_values import Priority, wire_priority, wire_run_at
+from .option_values import Priority, wire_priority
 from .variants import variants
 
 __all__ = ["Handle", "Status", "TaskInfo"]
@@ -257,8 +257,8 @@ class Handle(Generic[R]):
             with converting("delay", delay, "seconds or a timedelta"):
                 request.delay_ms = milliseconds(delay)
         if run_at is not None:
-            with converting("run_at", run_at, "a datetime"):
-                request.run_at_ms = wire_run_at(run_at)
+            with converting("run_at", run_at, AWARE_DATETIME):
+                request.run_at_ms = epoch_ms(run_at)
         return request
 
     async def _write(self, send: Callable[[Any], Coroutine[Any, Any, W]], request: Any) -> W:

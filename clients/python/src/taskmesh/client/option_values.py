@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 import traceback
 import warnings
-from datetime import datetime
 from typing import Literal
 
 from ..times import Duration, milliseconds
@@ -22,15 +21,6 @@ def wire_priority(priority: Priority) -> int:
 
 def optional_ms(duration: Duration | None) -> int | None:
     return None if duration is None else milliseconds(duration)
-
-
-def wire_run_at(time: datetime) -> int:
-    if time.utcoffset() is None:
-        warn_caller(
-            "run_at has no time zone and is read as this machine's local time; "
-            "pass an aware datetime, such as datetime.now(UTC)"
-        )
-    return round(time.timestamp() * 1000)
 
 
 def warn_caller(message: str) -> None:

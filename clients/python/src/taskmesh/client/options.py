@@ -12,11 +12,11 @@ from ..gen import task_pb2
 from ..gen.task_service_pb2 import SubmitTaskRequest
 from ..steps.current_task import current_task
 from ..task_info import Backoff, Debounce, Key, Retention
-from ..times import Duration, milliseconds
+from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds
 from ..tracing import active_trace_context
 from ..values import json_of
 from .handle import Handle
-from .option_values import Priority, optional_ms, wire_priority, wire_run_at
+from .option_values import Priority, optional_ms, wire_priority
 
 
 class Options(TypedDict, total=False):
@@ -152,7 +152,7 @@ WIRE_FIELDS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "deadline": ("deadline_ms", milliseconds, DURATION),
     "requires": ("requires", as_sequence, "a list of labels"),
     "delay": ("delay_ms", milliseconds, f"{DURATION}, or run_at for a datetime"),
-    "run_at": ("run_at_ms", wire_run_at, "a datetime, or delay for a duration"),
+    "run_at": ("run_at_ms", epoch_ms, f"{AWARE_DATETIME}, or delay for a duration"),
     "idempotency_key": ("idempotency_key", wire_text, KEY),
     "unique_key": ("unique_key", wire_text, KEY),
     "key_scope": (

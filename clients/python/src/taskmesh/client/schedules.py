@@ -12,10 +12,9 @@ from ..errors import RefusedError, converting, invalid
 from ..gen import schedule_pb2, schedule_service_pb2
 from ..listing import Listing, Page
 from ..task_info import KEY_SCOPES, Backoff, Retention, backoff_of, time_of
-from ..times import Duration, milliseconds
+from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds
 from ..transport.connection import Connection
 from .handle import Handle
-from .option_values import warn_caller
 from .options import Options, child_key, submission_of
 from .variants import variants
 
@@ -207,7 +206,7 @@ class Schedules:
             limit=limit,
             options=options,
         )
-        return _put_result(self._connection.run(self._put(_request(name, spec))))
+        return Schedule.of(self._connection.run(self._put(_request(name, spec))).schedule)
 
     async def aput(
         self,
@@ -236,7 +235,7 @@ class Schedules:
             limit=limit,
             options=options,
         )
-        return _put_result(await self._connection.arun(self._put(_request(name, spec))))
+        return Schedule.of((await self._connection.arun(self._put(_request(name, spec)))).schedule)
 
     def sync(
         self, owner: str, schedules: Mapping[str, ScheduleSpec], *, take_over: bool = False
@@ -355,13 +354,8 @@ def _request(name: str, spec: ScheduleSpec) -> schedule_service_pb2.PutScheduleR
 
 
 def _wire_time(field: str, time: datetime | None) -> int | None:
-    """A naive time would give the same definition different meanings on different machines."""
-    if time is None:
-        return None
-    with converting(field, time, "an aware datetime, such as datetime(2030, 1, 31, tzinfo=UTC)"):
-        if time.utcoffset() is None:
-            raise ValueError("no time zone")
-        return round(time.timestamp() * 1000)
+    with converting(field, time, AWARE_DATETIME):
+        return None if time is None else epoch_ms(time)
 
 
 def _sync_request(
@@ -385,12 +379,4 @@ def _sync_request(
 
 
 def _sync_result(response: schedule_service_pb2.SyncSchedulesResponse) -> SyncResult:
-    for warning in response.warnings:
-        warn_caller(f"schedule {warning}")
     return SyncResult(tuple(response.created), tuple(response.updated), tuple(response.deleted))
-
-
-def _put_result(response: schedule_service_pb2.PutScheduleResponse) -> Schedule:
-    if response.warning:
-        warn_caller(response.warning)
-    return Schedule.of(response.schedule)

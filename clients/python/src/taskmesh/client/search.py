@@ -11,6 +11,7 @@ from ..gen.task_selection_pb2 import ChangeTasksRequest, CountTasksRequest, Task
 from ..gen.task_service_pb2 import ListTasksRequest
 from ..listing import Listing, Page
 from ..task_info import Key, Status, TaskInfo, WaitReason
+from ..times import AWARE_DATETIME, epoch_ms
 from ..transport.connection import Connection
 from .handle import Handle
 from .options import KEY, as_sequence, wire_after, wire_text
@@ -43,10 +44,6 @@ class Selection(TypedDict, total=False):
     job_name: Key
 
 
-def _epoch_ms(time: datetime) -> int:
-    return round(time.timestamp() * 1000)
-
-
 STRINGS = "a string or a list of strings"
 #: For each filter: its field in the request, its conversion and the values that it accepts.
 FILTERS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
@@ -66,10 +63,10 @@ FILTERS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "idempotency_key": ("idempotency_key", wire_text, KEY),
     "ids": ("ids", wire_after, "a list of task IDs or handles"),
     "parent": ("parent", lambda id: id, "a task ID"),
-    "since": ("from_ms", _epoch_ms, "a datetime"),
-    "until": ("to_ms", _epoch_ms, "a datetime"),
-    "finished_since": ("finished_from_ms", _epoch_ms, "a datetime"),
-    "finished_until": ("finished_to_ms", _epoch_ms, "a datetime"),
+    "since": ("from_ms", epoch_ms, AWARE_DATETIME),
+    "until": ("to_ms", epoch_ms, AWARE_DATETIME),
+    "finished_since": ("finished_from_ms", epoch_ms, AWARE_DATETIME),
+    "finished_until": ("finished_to_ms", epoch_ms, AWARE_DATETIME),
     "waiting_for": (
         "waiting_for",
         lambda reasons: {"reasons": as_sequence(reasons)} if reasons else None,

@@ -33,6 +33,16 @@ logger = logging.getLogger("taskmesh")
 MAX_NAME_LENGTH = 63
 #: Metadata of a schedule's task that identifies the project that stored it.
 PROJECT = "django.project"
+#: The mesh rejects abbreviations. In TIME_ZONE they have one reading: these links of the database.
+LOCATIONS = {
+    "CET": "Europe/Brussels",
+    "EET": "Europe/Athens",
+    "EST": "America/Panama",
+    "HST": "Pacific/Honolulu",
+    "MET": "Europe/Brussels",
+    "MST": "America/Phoenix",
+    "WET": "Europe/Lisbon",
+}
 
 
 def _is_time_zone(name: Any) -> bool:
@@ -40,7 +50,7 @@ def _is_time_zone(name: Any) -> bool:
         ZoneInfo(name)
     except (KeyError, OSError, TypeError, ValueError):
         return False
-    return True
+    return name not in LOCATIONS
 
 
 def _is_schedule(value: Any) -> bool:
@@ -209,11 +219,12 @@ def _spec_of(entry: Mapping[str, Any]) -> ScheduleSpec:
     options = translate("apply_async", entry.get("options") or {}, task._options_for(args))
     options.pop("on_commit", None)
     validate(submission_of(task.name, data, cast(Options, options)))
+    project_zone = settings.TIME_ZONE or "UTC"
     return ScheduleSpec(
         entry["schedule"],
         task.name,
         data,
-        timezone=entry.get("timezone") or settings.TIME_ZONE or "UTC",
+        timezone=entry.get("timezone") or LOCATIONS.get(project_zone, project_zone),
         options=cast(Options, options),
     )
 
