@@ -461,7 +461,7 @@ def test_the_fake_context_supplies_and_records() -> None:
     @app.task
     def parent(count: int) -> list[Any]:
         ctx = current_task()
-        app.submit("resize", ctx.step("price", pytest.fail) * count, queue="images")
+        app.submit("resize", int(ctx.step("price", pytest.fail)) * count, queue="images")
         app.submit("mail")
         ctx.sleep("day", 86_400)
         children = ctx.wait_for_children()

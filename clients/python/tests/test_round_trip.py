@@ -14,10 +14,12 @@ import pytest
 from pydantic import BaseModel, Field, HttpUrl
 from test_values import BIG, ID, Pair, Row, Size
 
-from taskmesh import App, NonRetryableError
+from taskmesh import App, InvalidDataError, NonRetryableError
+from taskmesh.errors import is_retryable
+from taskmesh.steps.progress import progress_of
 from taskmesh.steps.step_values import step_json, step_result
 from taskmesh.values import Match, MismatchError, restore
-from taskmesh.worker.attempt import result_of
+from taskmesh.worker.attempt import UnusableResult, result_of
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 T = TypeVar("T")
@@ -122,6 +124,7 @@ def test_only_imported_value_classes_are_constructed(name: str) -> None:
     ("value", "annotation"),
     [
         (Box([ID]), Box[UUID]),
+        ({1: BIG}, dict[int, int]),
         (date(2026, 1, 2), datetime | date),
         (Visa("x", 1), Card | Visa),
         (Irregular(sent=1, Read=2, urls={"http://localhost/"}), Irregular),
@@ -153,15 +156,43 @@ def test_a_lossy_argument_is_rejected(value: Any, annotation: Any, message: str)
         as_argument(value, annotation)
 
 
-def test_only_a_converted_argument_needs_an_annotation() -> None:
-    assert as_argument({1: (0.1 + 0.2,)}, Any) == {"1": [0.1 + 0.2]}
-    with pytest.warns(UserWarning, match="data.x.id would change from int to str"):
-        as_argument({"id": BIG}, dict[str, Any])
+NEED_ANNOTATIONS = [Decimal("9.99"), b"a", BIG, ID, date(2026, 1, 2), {1}, {1: "a"}, {None: "a"}]
 
 
-def test_a_lossy_result_is_stored_and_logged(caplog: pytest.LogCaptureFixture) -> None:
-    assert result_of(echo(Card), Visa("x", 1)) == '{"id":"x","digits":1}'
-    assert "result would change from Visa to Card" in caplog.text
+@pytest.mark.parametrize("value", NEED_ANNOTATIONS)
+def test_a_value_that_needs_an_annotation_is_rejected_without_one(value: Any) -> None:
+    task = echo(Any)
+    for send, path in [
+        (lambda: as_argument([value], Any), "data.x.0"),
+        (lambda: result_of(task, [value]), "result.0"),
+        (lambda: task.app._encode("elsewhere", {"x": value}), "data.x"),
+        (lambda: task.app.schedules.put("s", "@daily", task.name, {"x": value}), "data.x"),
+        (lambda: task.app.handle("id").send_event("e", {"x": value}), "value.x"),
+        (lambda: task.app.handle("id").edit(data={"x": value}), "data.x"),
+        (lambda: progress_of({"x": value}), "progress.x"),
+    ]:
+        with pytest.raises(Exception, match=f"{path} would change from .*; convert it"):
+            send()
+
+
+def test_json_values_and_records_need_no_annotation() -> None:
+    value = {"line1": (0.1 + 0.2,), "true": "1" * 20}
+    assert as_argument(value, Any) == {**value, "line1": [0.1 + 0.2]}
+    assert App()._encode("elsewhere", {"x": [Card("c")]}) == '{"x":[{"id":"c"}]}'
+
+
+def test_a_lossy_result_is_rejected() -> None:
+    assert result_of(echo(Any), [Card("x")]) == '[{"id":"x"}]'
+    with pytest.raises(UnusableResult, match="result would change from Box to dict"):
+        result_of(echo(Any), Box([Decimal(1)]))
+    with pytest.raises(UnusableResult, match="result would change from Visa to Card"):
+        result_of(echo(Card), Visa("x", 1))
+
+
+def test_data_that_does_not_fit_is_retried_despite_retry_on() -> None:
+    with pytest.raises(InvalidDataError, match="added") as caught:
+        echo(int).bind({"x": 1, "added": 2})
+    assert is_retryable(caught.value, (OSError,))
 
 
 @pytest.mark.parametrize(

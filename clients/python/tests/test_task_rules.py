@@ -15,7 +15,7 @@ from taskmesh import (
     App,
     Backoff,
     CurrentTask,
-    NonRetryableError,
+    InvalidDataError,
     RefusedError,
     RetryAfterError,
     SoftTimeoutError,
@@ -99,7 +99,7 @@ def test_variadic_arguments_arrive_with_their_types() -> None:
 
 @pytest.mark.parametrize("data", [{"first": 1, "*args": [str(uuid4())]}, {"first": 1, "*args": 5}])
 def test_malformed_variadic_data_is_not_retried(data: Any) -> None:
-    with pytest.raises(NonRetryableError, match="does not fit"):
+    with pytest.raises(InvalidDataError, match="does not fit"):
         variadic.bind(data)
 
 

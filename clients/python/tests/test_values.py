@@ -15,7 +15,14 @@ from uuid import UUID
 import pytest
 from pydantic import BaseModel, Field, SecretStr
 
-from taskmesh import App, NonRetryableError, RefusedError, RetryAfterError, TimedOutError, Worker
+from taskmesh import (
+    App,
+    InvalidDataError,
+    RefusedError,
+    RetryAfterError,
+    TimedOutError,
+    Worker,
+)
 from taskmesh.client.options import submission_of
 from taskmesh.values import json_of, restore
 
@@ -123,7 +130,7 @@ def test_arguments_are_restored_despite_an_unresolvable_annotation() -> None:
     data = {"id": str(ID), "share": 1, "oak": {"id": str(ID), "removed": 1}}
     assert task.bind(data)() == (ID, 1, {"oak": Tree(ID)})
     assert task.bind(str(ID))() == (ID, None, {})
-    with pytest.raises(NonRetryableError, match=r"oak\.id is not a valid UUID"):
+    with pytest.raises(InvalidDataError, match=r"oak\.id is not a valid UUID"):
         task.bind(data | {"oak": {"id": "x"}})
 
 

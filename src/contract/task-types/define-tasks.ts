@@ -1,5 +1,6 @@
 // Declares an application's task types once for both clients and workers: the data that each handler receives
 // and the result that it returns.
+import type { AsJson } from "./as-json.js";
 import type { InputOf, OutputOf, StandardSchema } from "./standard-schema.js";
 import type { TaskOptions } from "../resources/submission.js";
 import { warnAboutUnknownOptions } from "./warnings.js";
@@ -49,7 +50,7 @@ const DEFAULTABLE_OPTIONS = Object.keys({
 /** Declares a task type checked only at compile time: `task<{ to: string }>({ queue: "mail" })`. */
 export function task<Data = unknown, Result = unknown>(
   defaults?: TaskOptions & { readonly data?: never; readonly result?: never },
-): TaskType<Data, Data, Result, Result>;
+): TaskType<Data, AsJson<Data>, Result, AsJson<Result>>;
 /** Declares a task type that is also validated at run time, using any Standard Schema library. */
 export function task<const Schemas extends TaskSchemas & TaskOptions>(
   definition: Schemas,

@@ -1,6 +1,7 @@
 // The exports of this module for `taskmesh/client` and `taskmesh/worker`.
 import type { ValidationResult } from "./standard-schema.js";
 
+export type { AsJson } from "./as-json.js";
 export {
   type DataOf,
   defineTasks,

@@ -18,7 +18,6 @@ import type {
   SubmitOptions,
   TaskType,
 } from "../../contract/task-types/index.js";
-import { warnAboutJsonLoss } from "../../contract/task-types/warnings.js";
 import { invalidField } from "./client-errors.js";
 import {
   DURATION,
@@ -67,8 +66,9 @@ export const SUBMIT_RULES: Rules<SubmitOptions> = {
   retention: [isObject, "must be an object, such as { completedMs: 60000 }"],
   concurrencyKey: KEY,
   metadata: [
-    (value) => isObject(value) && Object.values(value).every(isString),
-    'must be an object of strings, such as { order: "1042" }',
+    (value) =>
+      isObject(value) && !(Symbol.iterator in value) && Object.values(value).every(isString),
+    'must be a plain object of strings, such as { order: "1042" }',
   ],
   after: STRINGS,
   onDependencyFailure: [isOneOf(DEPENDENCY_POLICIES), 'must be "cancel" or "run"'],
@@ -100,7 +100,6 @@ export function submissionOf(
   requireString("type", type);
   const options = withoutNulls(rawOptions);
   validateOptions(SUBMIT_RULES, options);
-  warnAboutJsonLoss(type, "metadata", options.metadata);
   const backoff = options.backoff && withoutNulls(options.backoff);
   if (backoff !== undefined) validateOptions(BACKOFF_RULES, backoff, "backoff.");
   if (options.debounce)
@@ -132,12 +131,10 @@ export function submissionOf(
  * @throws RefusedError "invalid_field" with the path in the data
  */
 export async function serializeTaskData(
-  name: string,
   data: unknown,
   type: TaskType | undefined,
 ): Promise<string> {
   const text = jsonOf(data, "data");
-  warnAboutJsonLoss(name, "data", data);
   if (type?.data === undefined) return text;
   const checked = await checkValue(type.data, JSON.parse(text));
   if (checked.kind === "value") return text;
@@ -148,11 +145,9 @@ export async function serializeTaskData(
 /** @throws RefusedError "invalid_field" */
 export function jsonOf(data: unknown, field: string): string {
   try {
-    const text = stringifyField(field, data ?? null);
-    if (text !== undefined) return text;
+    return stringifyField(field, data) ?? "null";
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);
     throw invalidField(field, `cannot be serialized as JSON: ${reason}`, error);
   }
-  throw invalidField(field, `cannot be serialized as JSON: it is a ${typeof data}`);
 }

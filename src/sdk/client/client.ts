@@ -17,7 +17,7 @@ import {
   previewTasks,
   type TaskSelection,
 } from "./bulk-actions.js";
-import { warnAboutJsonLoss, warnAboutKeyConflict } from "../../contract/task-types/warnings.js";
+import { warnAboutKeyConflict } from "../../contract/task-types/warnings.js";
 import { GatheredBatch } from "../../rpc/calls/atomic-batch.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { type Task as WireTask, TaskStatus as WireStatus } from "../../gen/mesh/v1/task.js";
@@ -370,9 +370,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
       runAtMs: runAt?.getTime(),
     };
     const { task } = await this.#request("editTask", request, call);
-    const edited = taskFrom(requirePresent(task));
-    warnAboutJsonLoss(edited.type, "data", changes.data ?? changes.jobData);
-    return edited;
+    return taskFrom(requirePresent(task));
   }
 
   /**
@@ -430,7 +428,6 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     requireString("name", name);
     validateOptions({ name: KEY, eventId: KEY }, { name, eventId });
     const request = { id, name, eventId, value: jsonOf(value, "value") };
-    warnAboutJsonLoss(name, "value", value, "event");
     const { created } = await this.#request("sendEvent", request, call);
     return { created };
   }
@@ -524,7 +521,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     ticket: KeyTicket | undefined,
   ): Promise<TaskHandle> {
     return this.#throughMiddleware(type, data, rawInput, async (task) => {
-      const text = await serializeTaskData(task.type, task.data, this.#types?.[task.type]);
+      const text = await serializeTaskData(task.data, this.#types?.[task.type]);
       const request = this.#submissionOf(task, text);
       if (ticket !== undefined) await ticket.ready;
       const response = delivery.call.write((writer) =>
@@ -596,7 +593,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
       const handle = await this.#throughMiddleware(type, data, options, async (one) => {
         let request: SubmitTaskRequest;
         try {
-          const text = await serializeTaskData(one.type, one.data, this.#types?.[one.type]);
+          const text = await serializeTaskData(one.data, this.#types?.[one.type]);
           request = { ...this.#submissionOf(one, text), id };
         } catch (error) {
           failure = { error };

@@ -261,7 +261,7 @@ export class Schedules<Types extends TaskTypes> {
       );
     }
     const { type, data, ...taskOptions } = schedule.task;
-    const text = await serializeTaskData(type, data, this.#types?.[type]);
+    const text = await serializeTaskData(data, this.#types?.[type]);
     return {
       name,
       cron,

@@ -62,7 +62,7 @@ export function createOutbox<const Types extends TaskTypes = TaskTypes>(
   async function rowOf(type: string, value: unknown, submitOptions: SubmitOptions) {
     const declared = Object.hasOwn(options.tasks ?? {}, type) ? options.tasks?.[type] : undefined;
     const resolved = withDefaults(declared, submitOptions);
-    const data = await serializeTaskData(type, value, declared);
+    const data = await serializeTaskData(value, declared);
     const request = submissionOf(type, data, resolved);
     const id = newId();
     validate(request, id);

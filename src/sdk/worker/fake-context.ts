@@ -17,9 +17,15 @@ import {
   type TaskResult,
 } from "../../worker/attempts/handler.js";
 import type { LogLevel } from "../../worker/attempts/log-line.js";
+import { stringifyField } from "../../contract/input/json-text.js";
+import type { AsJson } from "../../contract/task-types/index.js";
 import { resultOf } from "../../worker/attempts/outcome.js";
 import type { StepLog } from "../../worker/attempts/steps/step-log.js";
-import type { ChildrenWait, Positioned } from "../../worker/attempts/steps/children-wait.js";
+import {
+  finishedChildren,
+  type ChildrenWait,
+  type Positioned,
+} from "../../worker/attempts/steps/children-wait.js";
 import type { Steps } from "../../worker/attempts/steps/steps.js";
 import { type Declarable, DECLARE } from "../../worker/attempts/workflow/declaration.js";
 import { progressOf } from "../../worker/attempts/progress.js";
@@ -238,6 +244,7 @@ class FakeChildren {
           options,
         );
       }
+      stringifyField("data", data);
       const id = this.#add(child, steps.run.functions.scope?.name);
       return () => Promise.resolve({ id });
     };
@@ -293,13 +300,13 @@ function resultsOf(
 function summarizeChildren(all: readonly TaskResult[]): FinishedChildren {
   const count = (status: TaskResult["status"]): number =>
     all.filter((child) => child.status === status).length;
-  return {
+  const counts = {
     total: all.length,
     completed: count("completed"),
     dead: count("dead"),
     cancelled: count("cancelled"),
-    results: () => iterate(all),
   };
+  return finishedChildren(counts, () => iterate(all));
 }
 
 function iterate(results: readonly TaskResult[]): AsyncIterable<TaskResult> {
@@ -310,22 +317,22 @@ function iterate(results: readonly TaskResult[]): AsyncIterable<TaskResult> {
  * Runs one attempt of a handler and returns its result. As in a mesh, the data and result pass
  * through JSON, and the handler is replayed after each sleep or wait for an event.
  *
- * @throws whatever the handler throws; TypeError for a result that the mesh would reject; an error
+ * @throws whatever the handler throws; TypeError for data or a result that the mesh would reject; an error
  *   named TaskSnoozed, with `snoozeMs`, if the handler snoozes
  */
 export async function runHandler<Data, Returned>(
   handler: Handler<Data, Returned>,
   data: Data,
   context: HandlerContext = fakeContext(),
-): Promise<Returned> {
+): Promise<AsJson<Returned>> {
   const task = { ...FAKE_TASK, attempt: context.attempt, createdAt: new Date() };
   const run = (): unknown => handler({ ...task, data: jsonRoundTrip(data) as Data }, context);
   const returned = await (runners.get(context)?.(run) ?? run());
   const result = resultOf(returned, MAX_VALUE_BYTES);
-  if (result.kind === "result") return JSON.parse(result.json) as Returned;
+  if (result.kind === "result") return JSON.parse(result.json) as AsJson<Returned>;
   throw new TypeError(result.failure.error?.message);
 }
 
 function jsonRoundTrip(value: unknown): unknown {
-  return JSON.parse(JSON.stringify(value ?? null));
+  return JSON.parse(stringifyField("data", value) ?? "null");
 }

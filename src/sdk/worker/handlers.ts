@@ -1,5 +1,7 @@
 // Types an application's handlers and wraps them with the schemas declared for their tasks.
-import { checkValue } from "../../contract/task-types/standard-schema.js";
+import { stringifyField } from "../../contract/input/json-text.js";
+import { describeThrown } from "../../worker/attempts/outcome.js";
+import { checkValue, type StandardSchema } from "../../contract/task-types/standard-schema.js";
 import {
   type DataOf,
   type HandledDataOf,
@@ -205,19 +207,28 @@ function withSchemas(handler: Handler, type: TaskTypes[string] | undefined): Tas
       dataSchema === undefined ? task.data : await validate("data", dataSchema, task.data);
     const result = await handler({ ...task, data }, context);
     // Only validate here. The client that reads the result applies the schema's transforms.
-    if (resultSchema !== undefined) await validate("result", resultSchema, result);
+    if (resultSchema !== undefined) await validateResult(resultSchema, result);
     return result;
   };
 }
 
-/** @throws NonRetryableError, because a retry would have the same data */
-async function validate(
-  name: string,
-  schema: Parameters<typeof checkValue>[0],
-  value: unknown,
-): Promise<unknown> {
+/**
+ * Validates the JSON form, which the client will read.
+ * @throws NonRetryableError, because the handler has done its work, and a retry would return the same
+ */
+async function validateResult(schema: StandardSchema, result: unknown): Promise<void> {
+  try {
+    const text = stringifyField("result", result);
+    await validate("result", schema, text === undefined ? undefined : JSON.parse(text));
+  } catch (cause) {
+    throw new NonRetryableError(describeThrown(cause), { cause });
+  }
+}
+
+/** @throws TypeError, which is retried, because a worker with a newer schema may accept the value */
+async function validate(name: string, schema: StandardSchema, value: unknown): Promise<unknown> {
   const checked = await checkValue(schema, value);
   if (checked.kind === "value") return checked.value;
   const path = checked.path === "" ? name : `${name}.${checked.path}`;
-  throw new NonRetryableError(`${path}: ${checked.message}`);
+  throw new TypeError(`${path}: ${checked.message}`);
 }

@@ -22,7 +22,6 @@ export type { LogLine } from "./messages.js";
 export type { WorkerLog, WorkerOptions } from "./worker-options.js";
 export {
   type AbortReason,
-  type AsJson,
   AttemptAborted,
   type AwaitedResult,
   ChildFailedError,

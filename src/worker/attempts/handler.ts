@@ -2,7 +2,7 @@
 import type { HandlerFields } from "../../contract/resources/submission.js";
 import type { ErrorJson } from "../../contract/resources/task.js";
 import { shareErrorIdentity } from "../../contract/error-identity.js";
-import type { ChildOptions } from "../../contract/task-types/index.js";
+import type { AsJson, ChildOptions } from "../../contract/task-types/index.js";
 
 /** The task as its handler sees it. */
 export interface HandledTask extends HandlerFields {
@@ -129,18 +129,6 @@ export interface HandlerContext {
    */
   readonly snooze: (ms: number) => never;
 }
-
-type Json =
-  string | number | boolean | null | undefined | readonly Json[] | { readonly [key: string]: Json };
-
-/** The type of a value after a JSON round trip, in which a `Date` becomes a string. */
-export type AsJson<Value> = Value extends Json
-  ? Value
-  : Value extends { toJSON(): infer Converted }
-    ? Converted
-    : Value extends object
-      ? { [Key in keyof Value]: AsJson<Value[Key]> }
-      : Value;
 
 /** What the function of a step, or an undo, receives. It is also its own `signal`. */
 export interface StepContext extends AbortSignal {

@@ -66,9 +66,7 @@ export function resultOf(value: unknown, maxResultBytes: number): ReturnedResult
     const reason = describeThrown(error).replace(/\n\s+-->.*\n\s+---/s, ":");
     return unusableResultFailure(`the handler's result is not JSON: ${reason}`);
   }
-  if (json === undefined)
-    return unusableResultFailure(`the handler's result is not JSON: a ${typeof value}`);
-  return resultOfJson(json, maxResultBytes);
+  return resultOfJson(json ?? NULL_RESULT.json, maxResultBytes);
 }
 
 /** Validates a result that is already JSON text. */

@@ -1,7 +1,6 @@
 // Runs a handler in the current thread, from parsing the task's data to serializing its outcome.
 import { wakeEventOf } from "../../contract/input/request-limits.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
-import { warnAboutJsonLoss } from "../../contract/task-types/warnings.js";
 import { REDIS_FULL } from "../../contract/worker-protocol.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
@@ -181,9 +180,7 @@ export async function runHandler(
       return { kind: "suspended", suspension: await suspensionOf(context, interruption) };
     }
     if (mayUseSteps && assignment.resumed === true) await recordEarlyReturn(context);
-    const result = resultOf(value, maxResultBytes);
-    if (result.kind === "result") warnAboutJsonLoss(type, "result", value);
-    return result;
+    return resultOf(value, maxResultBytes);
   } catch (error) {
     // Throwing in response to an abort is not a task failure.
     if (stopOrder.voidsResult) return ABORTED_RESULT;

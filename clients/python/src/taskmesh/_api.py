@@ -10,6 +10,7 @@ from .client.store import Store, Subscription
 from .client.watch import EndedAttempt, TaskChange, Watch
 from .errors import (
     ChildFailedError,
+    InvalidDataError,
     InvalidEventError,
     NonRetryableError,
     RefusedError,
@@ -63,6 +64,7 @@ __all__ = [
     "ErrorCause",
     "Handle",
     "HeldTask",
+    "InvalidDataError",
     "InvalidEventError",
     "JobInfo",
     "Listing",

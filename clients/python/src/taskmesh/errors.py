@@ -106,6 +106,10 @@ class InvalidEventError(NonRetryableError):
         self.value = value
 
 
+class InvalidDataError(Exception):
+    """A task's data does not fit its function. It is retried, because a newer worker may fit."""
+
+
 class StepTimeoutError(TimeoutError):
     """The function of a step did not finish within the step's `timeout`."""
 
@@ -170,7 +174,8 @@ def is_retryable(error: BaseException, retry_on: tuple[type[BaseException], ...]
         return False
     if retry_on is None or isinstance(error, retry_on):
         return True
-    return all(isinstance(leaf, (RetryAfterError, *retry_on)) for leaf in leaves_of(error))
+    retried = (RetryAfterError, InvalidDataError, *retry_on)
+    return all(isinstance(leaf, retried) for leaf in leaves_of(error))
 
 
 def is_temporary(error: BaseException) -> bool:

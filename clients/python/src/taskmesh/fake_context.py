@@ -30,6 +30,7 @@ from .gen.task_service_pb2 import (
     SubmitTaskRequest,
     SubmitTaskResponse,
 )
+from .round_trip import untyped_json
 from .steps.current_task import CurrentTask
 from .steps.progress import Progress
 from .steps.step_log import NOTICE_PREFIX, RESERVED_PREFIX, REVISIT_PREFIX, TIMER_PREFIX
@@ -109,7 +110,7 @@ class FakeContext:
         for name, value in (steps or {}).items():
             self._mesh.add(pb.STEP_KIND_RUN, name, step_json(name, value, Any))
         for name, value in (events or {}).items():
-            self._mesh.add(pb.STEP_KIND_EVENT, name, json_of(value, f"events.{name}"))
+            self._mesh.add(pb.STEP_KIND_EVENT, name, untyped_json(value, f"events.{name}"))
 
     @property
     def steps(self) -> dict[str, Any]:

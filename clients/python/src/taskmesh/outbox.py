@@ -19,9 +19,9 @@ from .client.app import App, Task
 from .client.options import Submission, child_key, submission_of
 from .errors import TaskmeshError, invalid
 from .gen.task_service_pb2 import SubmitTaskRequest
+from .round_trip import untyped_json
 from .transport.writes import new_id
 from .validation import DEFAULT_DATA_LIMIT_BYTES, validate
-from .values import json_of
 
 __all__ = ["asubmit", "submit"]
 
@@ -131,7 +131,7 @@ def _row_of(
         raise invalid("task", "must be a declared task and its arguments, or a Submission")
     submission = original._copy()
     with app._client_chain.around(submission) if app else nullcontext():
-        encode = partial(app._encode, submission.type) if app else json_of
+        encode = partial(app._encode, submission.type) if app else untyped_json
         request = submission_of(submission.type, submission.data, submission.options, encode)
         child_key(submission.options, is_child=False)
         _validate(request, read_limit_bytes)

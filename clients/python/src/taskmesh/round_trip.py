@@ -5,12 +5,12 @@ from __future__ import annotations
 import dataclasses
 import json
 from collections import abc, deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime, time
 from types import NoneType
 from typing import Any, NamedTuple
 
-from .values import MismatchError, ModelStyle, is_model, is_native, json_of, restore
+from .values import MismatchError, ModelStyle, is_model, is_native, json_of, native_json, restore
 
 SCALARS = (NoneType, bool, int, float, str)
 JSON_TYPES = (*SCALARS, list, dict)
@@ -23,6 +23,54 @@ class Change(NamedTuple):
     message: str
     #: False if the value only stays in its JSON form, for lack of an annotation.
     is_loss: bool
+
+
+def argument_json(value: Any, annotation: Any, path: str) -> str:
+    """:raises ValueError: if a parameter with this annotation would get another value"""
+    return _unchanged(*encode_as(value, annotation, path, FOR_PYTHON))
+
+
+def result_json(value: Any, annotation: Any) -> str:
+    """Like `argument_json`, but a record that holds only JSON values may become a dict."""
+    text, change = encode_as(value, annotation, "result", FOR_ANY_READER)
+    if change and not change.is_loss:
+        fields = _replace_records(value, "result", lambda record, _: fields_of(record))
+        change = None if fields == json.loads(text) else change
+    return _unchanged(text, change)
+
+
+def untyped_json(value: Any, path: str = "data") -> str:
+    """For a reader whose annotations are unknown. Only a record brings its own.
+
+    :raises ValueError: if the value needs an annotation
+    """
+    if text := native_json(value):
+        return text
+    json_of(value, path)  # Reports a cycle.
+    text, change = encode_as(_replace_records(value, path, _as_dict), Any, path, FOR_ANY_READER)
+    if change:
+        raise MismatchError(f"{change.message.rpartition(';')[0]}; convert it to a JSON value")
+    return text
+
+
+def _as_dict(record: Any, path: str) -> Any:
+    return json.loads(_unchanged(*encode_as(record, type(record), path, FOR_ANY_READER)))
+
+
+def _replace_records(value: Any, path: str, replace: Callable[[Any, str], Any]) -> Any:
+    """A record is a dataclass or a pydantic model."""
+    value = value if fields_of(value) is None else replace(value, path)
+    if isinstance(value, dict):
+        return {key: _replace_records(one, f"{path}.{key}", replace) for key, one in value.items()}
+    if isinstance(value, list | tuple):
+        return [_replace_records(one, f"{path}.{at}", replace) for at, one in enumerate(value)]
+    return value
+
+
+def _unchanged(text: str, change: Change | None) -> str:
+    if change:
+        raise MismatchError(change.message)
+    return text
 
 
 def encode_as(
@@ -128,7 +176,7 @@ def _type_change(sent: Any, restored: Any, path: str) -> Change:
     if restored is None:
         return _value_change(path)
     name = type(sent).__name__
-    remedy = f"annotate it as {name}, or convert it first"
+    remedy = f"convert it first, or annotate it as {name} in the task's signature"
     if fields_of(restored) is not None:
         remedy = f"annotate it as {name}; in a union, give each class a distinct Literal field"
     message = f"{path} would change from {name} to {type(restored).__name__}; {remedy}"

@@ -27,6 +27,8 @@ logger = logging.getLogger("taskmesh")
 MAX_SAFE_INTEGER = 2**53 - 1
 LONG_INTEGER = re.compile(r"-?[0-9]{16,}")
 DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
+#: In JSON whose digits are all 0: a long integer, or a key that may not have been a string.
+SUSPECTS = (b"0" * 16, b'0":', b'"true":', b'"false":', b'"null":')
 COLLECTIONS: dict[Any, Any] = {
     **{kind: kind for kind in (list, tuple, set, frozenset, deque)},
     **dict.fromkeys((abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable), list),
@@ -69,19 +71,22 @@ def native_json(value: Any) -> str | None:
     """Encodes a value that needs no conversion. Most do not, and this is much faster."""
     try:
         text = _encode(value)
-        return None if b"0" * 16 in text.encode().translate(DIGITS_TO_ZERO) else text
+        shape = text.encode().translate(DIGITS_TO_ZERO)
+        return text if not any(map(shape.__contains__, SUSPECTS)) or is_native(value) else None
     except (TypeError, ValueError, RecursionError):
         return None
 
 
 def is_native(value: Any) -> bool:
-    """Like `native_json`, but not misled by long runs of digits in strings and floats."""
+    """Whether JSON returns an equal value in every language."""
     try:
-        integers: list[str] = []
-        json.loads(_encode(value), parse_int=integers.append)
+        return bool(json.loads(_encode(value), parse_int=_portable_integer) == value)
     except (TypeError, ValueError, RecursionError):
         return False
-    return all(_is_exact_as_double(int(digits)) for digits in integers)
+
+
+def _portable_integer(digits: str) -> int | str:
+    return number if _is_exact_as_double(number := int(digits)) else digits
 
 
 def json_of(value: Any, path: str = "data", style: ModelStyle = COMPLETE) -> str:

@@ -1,6 +1,5 @@
 // The state of one handler run, and the choice of the outcome that it receives next. A replay never waits for a
 // call, because a guard or a deploy may have removed it. See docs/internals/workers.md#replay.
-import { warnAboutJsonLoss } from "../../../contract/task-types/warnings.js";
 import { StepKind, type Suspension } from "../../../gen/mesh/v1/steps.js";
 import { traceStep } from "../application-spans.js";
 import { NonRetryableError } from "../handler.js";
@@ -337,7 +336,7 @@ export class RunState implements ThreadRun {
     policy: StepPolicy | undefined,
     onReturned?: () => void,
   ): Promise<{ readonly value: string; readonly durationMs: number }> {
-    const { suspender, functions, options } = this;
+    const { suspender, functions } = this;
     const startedAtMs = monotonicMs();
     const result = await suspender.run(
       () => traceStep(name, () => functions.run(name, fn, policy)),
@@ -346,7 +345,6 @@ export class RunState implements ThreadRun {
     const durationMs = Math.round(monotonicMs() - startedAtMs);
     onReturned?.();
     const value = serializeResult(name, result);
-    warnAboutJsonLoss(options.task.type, "step result", result);
     return { value, durationMs };
   }
 

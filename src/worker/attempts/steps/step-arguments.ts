@@ -12,7 +12,6 @@ import {
   type StepOptions,
 } from "../handler.js";
 import type { ChildOptions } from "../../../contract/task-types/index.js";
-import { warnAboutJsonLoss } from "../../../contract/task-types/warnings.js";
 import { childTrace } from "../application-spans.js";
 import type { ChildRequest } from "../mesh-requests.js";
 import { jsonText, resultOf } from "../outcome.js";
@@ -186,7 +185,6 @@ export function childRequestOf(
   options: object,
 ): ChildRequest {
   const dataJson = jsonText("data", data, SMALL_VALUE_BYTES);
-  const optionsJson = jsonText("options", options, SMALL_VALUE_BYTES);
-  warnAboutJsonLoss(type, "data", data);
+  const optionsJson = jsonText("options", { ...options, undo: undefined }, SMALL_VALUE_BYTES);
   return { kind: "submit", type, child, dataJson, optionsJson, trace: childTrace() };
 }

@@ -1,11 +1,11 @@
 // Implements the durable steps and waits of one run of a handler.
 //
 // An unfinished wait returns a promise that does not settle, so no `catch` block can mistake it for a failure.
+import type { AsJson } from "../../../contract/task-types/index.js";
 import { setTimeout as delay } from "node:timers/promises";
 import { RESERVED_STEP_PREFIX, STEP_LIMITS } from "../../../contract/input/request-limits.js";
 import { StepKind, StepStatus, type Suspension } from "../../../gen/mesh/v1/steps.js";
 import {
-  type AsJson,
   AttemptAborted,
   type ChildrenOptions,
   type ChildTask,

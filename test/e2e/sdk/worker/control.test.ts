@@ -255,16 +255,21 @@ describe("a fallback handler", () => {
     expect(running.size).toBe(1);
   });
 
-  test("validates the data of a declared type", async () => {
+  test("validates the data of a declared type, and retries a mismatch", async () => {
     const tasks = defineTasks({ typed: task({ data: z.number() }) });
     const connection = { nodes, token: tokens.admin, queues: ["typed"], log: () => undefined };
     const worker = createWorker({ ...connection, tasks, handlers: { "*": ({ data }) => data } });
     onTestFinished(() => worker.stop());
     await worker.start();
 
-    const handle = await client.submit("typed", "text", { queue: "typed" });
+    const handle = await client.submit("typed", "text", {
+      queue: "typed",
+      maxAttempts: 2,
+      backoff: { delayMs: 1 },
+    });
 
-    await expect(handle.result()).rejects.toThrow(/NonRetryableError: data/);
+    await expect(handle.result()).rejects.toThrow(/TypeError: data/);
+    expect(await client.get(handle.id)).toMatchObject({ attempts: 2 });
   });
 
   test("lets the mesh accept unknown types while its worker is down, even after a leader restart", async () => {

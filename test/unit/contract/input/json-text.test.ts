@@ -1,7 +1,7 @@
 // Tests which untrusted JSON is rejected, and the path reported for each error.
 import { describe, expect, it } from "vitest";
 import { MAX_JSON_DEPTH } from "../../../../src/contract/input/json-scan.js";
-import { jsonFaultOf } from "../../../../src/contract/input/json-text.js";
+import { jsonFaultOf, stringifyField } from "../../../../src/contract/input/json-text.js";
 
 const nested = (levels: number): string => `${"[".repeat(levels)}${"]".repeat(levels)}`;
 
@@ -78,4 +78,51 @@ it("accepts any finite number written by JSON.stringify", () => {
   const numbers = [2 ** 53, 2 ** 60, 2 ** 64, 1e21, 1e300, 123456789012345680000, -(2 ** 63)];
 
   expect(errorOf(JSON.stringify(numbers))).toBeUndefined();
+});
+
+describe("a value to store", () => {
+  class Money {
+    readonly #cents = 999;
+    get cents(): number {
+      return this.#cents;
+    }
+  }
+
+  it.each<[string, unknown]>([
+    [
+      "data.users.1.tags is a Set; convert it with Array.from()",
+      { users: [{}, { tags: new Set([1]) }] },
+    ],
+    ["data is a Map", new Map()],
+    ["data.total is not a finite number", { total: NaN }],
+    ["data.id is a BigInt", { id: 1n }],
+    ["data.0 is undefined", [undefined]],
+    ["data.at is an invalid Date", { at: new Date(NaN) }],
+    ["data.user is a Promise", { user: Promise.resolve() }],
+    ["data.cause is an Error", { cause: new TypeError("no") }],
+    ["data.done is a function", { done: () => 1 }],
+    ["data.0 is binary data", [Buffer.from("a")]],
+    ["data is binary data", new Float32Array(1)],
+    ["data is a RegExp", /a/],
+    ["data.tags is a Set", { toJSON: () => ({ tags: new Set() }) }],
+    ["data is an object without public fields", new Money()],
+  ])("is rejected: %s", (message, value) => {
+    expect(() => stringifyField("data", value)).toThrow(message);
+  });
+
+  it("may have dates, instances and omitted properties", () => {
+    class Order {
+      readonly id = 1;
+    }
+    const value = [
+      new Date(0),
+      new Order(),
+      new URL("a:b"),
+      { omitted: undefined },
+      Object.create(null),
+    ];
+
+    expect(stringifyField("data", value)).toBe(JSON.stringify(value));
+    expect(stringifyField("result", [1, undefined])).toBe("[1,null]");
+  });
 });

@@ -17,6 +17,7 @@ const tasks = defineTasks({
     result: z.object({ count: z.number().default(0) }),
   }),
   anything: task(),
+  dated: task<{ at: Date; extra: unknown; pair: [Date, 1] }, Date[]>(),
 });
 type Tasks = typeof tasks;
 
@@ -33,6 +34,16 @@ describe("the types of a task", () => {
     expectTypeOf<HandledDataOf<Tasks["remind"]>>().toEqualTypeOf<{ at: Date }>();
     expectTypeOf<ReturnedOf<Tasks["remind"]>>().toEqualTypeOf<{ count?: number | undefined }>();
     expectTypeOf<ResultOf<Tasks["remind"]>>().toEqualTypeOf<{ count: number }>();
+  });
+
+  test("have a string for the receiver where a Date was sent", () => {
+    expectTypeOf<DataOf<Tasks["dated"]>["at"]>().toEqualTypeOf<Date>();
+    expectTypeOf<HandledDataOf<Tasks["dated"]>>().toEqualTypeOf<{
+      at: string;
+      extra: unknown;
+      pair: [string, 1];
+    }>();
+    expectTypeOf<ResultOf<Tasks["dated"]>>().toEqualTypeOf<string[]>();
   });
 
   test("are unknown if not declared", () => {

@@ -87,7 +87,7 @@ describe("Executor: outcomes", () => {
 
   test.each([
     ["a bigint", () => ({ rows: [{ id: 1n }] }), "result.rows.0.id is a BigInt"],
-    ["a function", () => () => 1, "not JSON: a function"],
+    ["a function", () => () => 1, "result is a function"],
     [
       "a cycle",
       () => {

@@ -26,10 +26,10 @@ from typing import Any, Generic, Literal, ParamSpec, TypeVar, Unpack, cast, over
 
 from .._loading import load
 from ..django_debug import protect_error_reports
-from ..errors import NonRetryableError, converting, invalid
+from ..errors import InvalidDataError, converting, invalid
 from ..gen.task_service_pb2 import WatchTasksRequest
 from ..listing import Listing
-from ..round_trip import FOR_PYTHON, encode_as
+from ..round_trip import argument_json, result_json, untyped_json
 from ..soft_timeout import run_coroutine_with_limit, run_function_with_limit
 from ..steps.current_task import CurrentTask, parent_link
 from ..steps.step_options import Step
@@ -455,7 +455,7 @@ class App(Client):
 
     @property
     def schedules(self) -> Schedules:
-        return Schedules(self.connection, self._result_type, self.tasks)
+        return Schedules(self.connection, self._result_type, self.tasks, self._encode)
 
     def close(self) -> None:
         """Closes the connections and their thread, and cancels calls in flight. A later call
@@ -521,7 +521,7 @@ class App(Client):
     def _encode(self, name: str, data: Any) -> str:
         task = self.tasks.get(name)
         if task is None or not isinstance(data, dict):
-            return json_of(data)
+            return untyped_json(data)
         return native_json(data) or json_of(
             {key: task._argument_as_json(key, value) for key, value in data.items()}
         )
@@ -645,7 +645,7 @@ class Task(Generic[P, R]):
     def bind(self, data: Any) -> functools.partial[R]:
         """Binds a task's data to the function's parameters, restoring their annotated types.
 
-        :raises NonRetryableError: if the data does not match the signature
+        :raises InvalidDataError: if the data does not match the signature
         """
         try:
             if data is None or isinstance(data, dict):
@@ -654,7 +654,7 @@ class Task(Generic[P, R]):
             (name,) = self._signature.bind(data).arguments
             return functools.partial(self.function, restore(data, self._annotation(name), name))
         except (TypeError, MismatchError) as error:
-            raise NonRetryableError(f"the task's data does not fit {self.name}: {error}") from None
+            raise InvalidDataError(f"the task's data does not fit {self.name}: {error}") from None
 
     def _call(self, current: CurrentTask) -> Any:
         """Calls a `def` handler with the data of the running task."""
@@ -712,12 +712,11 @@ class Task(Generic[P, R]):
 
     def _argument_as_json(self, key: str, value: Any) -> Any:
         """:raises ValueError: if the handler would receive another value"""
-        text, change = encode_as(value, self._parameter_type(key), f"data.{key}", FOR_PYTHON)
-        if change and change.is_loss:
-            raise MismatchError(change.message)
-        if change:
-            warn_caller(f"{self.name}: {change.message}")
-        return json.loads(text)
+        return json.loads(argument_json(value, self._parameter_type(key), f"data.{key}"))
+
+    def _result_json(self, value: Any) -> str:
+        """:raises ValueError: if the caller would receive another value"""
+        return result_json(value, self._annotation("return"))
 
     def _options_for(self, args: tuple[Any, ...]) -> Options:
         """The options of a call with these positional arguments."""

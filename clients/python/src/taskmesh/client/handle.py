@@ -26,7 +26,7 @@ from ..gen.task_service_pb2 import (
     RetryTaskRequest,
 )
 from ..listing import Listing, Page
-from ..round_trip import FOR_ANY_READER, encode_as, fields_of
+from ..round_trip import untyped_json
 from ..steps.current_task import parent_link
 from ..steps.mode import Mode, block_on
 from ..steps.workflow.handle_waits import HandleWait
@@ -35,7 +35,7 @@ from ..task_info import Status, StepFailure, StepInfo, TaskInfo
 from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds, seconds_of
 from ..transport.connection import Connection, with_timeout
 from ..transport.writer import name_writer
-from ..values import MismatchError, json_of, restore
+from ..values import MismatchError, restore
 from .option_values import Priority, wire_priority
 from .variants import variants
 
@@ -222,10 +222,7 @@ class Handle(Generic[R]):
 
     def _event_request(self, name: str, value: Any, event_id: str | None) -> SendEventRequest:
         try:
-            # The receiver's type is unknown, but a value's own class must be able to restore it.
-            text, change = encode_as(value, type(value), "value", FOR_ANY_READER)
-            if change and change.is_loss and fields_of(value) is not None:
-                raise MismatchError(change.message)
+            text = untyped_json(value, "value")
         except ValueError as error:
             raise invalid("value", f"cannot be sent: {error}") from error
         with converting("name", name, "a string"):
@@ -247,7 +244,7 @@ class Handle(Generic[R]):
         for field, value in (("data", data), ("job_data", job_data)):
             if value is not ...:
                 try:
-                    setattr(request, field, json_of(value))
+                    setattr(request, field, untyped_json(value, field))
                 except ValueError as error:
                     raise invalid(field, f"cannot be sent: {error}") from error
         if priority is not None:

@@ -10,11 +10,11 @@ from typing import Any, Literal, TypedDict
 from ..errors import converting, invalid
 from ..gen import task_pb2
 from ..gen.task_service_pb2 import SubmitTaskRequest
+from ..round_trip import untyped_json
 from ..steps.current_task import current_task
 from ..task_info import Backoff, Debounce, Key, Retention
 from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds
 from ..tracing import active_trace_context
-from ..values import json_of
 from .handle import Handle
 from .option_values import Priority, optional_ms, wire_priority
 
@@ -181,7 +181,7 @@ UNKNOWN_OPTION = f"is not a valid option; use one of: {', '.join(Options.__annot
 
 
 def submission_of(
-    type: str, data: Any, options: Options, encode: Callable[[Any], str] = json_of
+    type: str, data: Any, options: Options, encode: Callable[[Any], str] = untyped_json
 ) -> SubmitTaskRequest:
     """:raises RefusedError: "invalid_field" if a value cannot be sent. The mesh checks the rest."""
     if options.get("undo") is not None:

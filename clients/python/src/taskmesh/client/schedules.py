@@ -6,11 +6,13 @@ import json
 from collections.abc import Callable, Container, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime, tzinfo
+from functools import partial
 from typing import Any, Literal, Unpack
 
 from ..errors import RefusedError, converting, invalid
 from ..gen import schedule_pb2, schedule_service_pb2
 from ..listing import Listing, Page
+from ..round_trip import untyped_json
 from ..task_info import KEY_SCOPES, Backoff, Retention, backoff_of, time_of
 from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds
 from ..transport.connection import Connection
@@ -19,6 +21,8 @@ from .options import Options, child_key, submission_of
 from .variants import variants
 
 PAGE_SIZE = 100
+#: Encodes the data for a task type.
+Encode = Callable[[str, Any], str]
 
 
 @dataclass(frozen=True)
@@ -158,7 +162,9 @@ class Schedules:
         connection: Connection,
         result_types: Callable[[str], Any] = lambda _: Any,
         declared_types: Container[str] = (),
+        encode: Encode = lambda _, data: untyped_json(data),
     ) -> None:
+        self._encode = encode
         self._declared_types = declared_types
         self._connection = connection
         self._result_types = result_types
@@ -206,7 +212,9 @@ class Schedules:
             limit=limit,
             options=options,
         )
-        return Schedule.of(self._connection.run(self._put(_request(name, spec))).schedule)
+        return Schedule.of(
+            self._connection.run(self._put(_request(name, spec, self._encode))).schedule
+        )
 
     async def aput(
         self,
@@ -235,7 +243,9 @@ class Schedules:
             limit=limit,
             options=options,
         )
-        return Schedule.of((await self._connection.arun(self._put(_request(name, spec)))).schedule)
+        return Schedule.of(
+            (await self._connection.arun(self._put(_request(name, spec, self._encode)))).schedule
+        )
 
     def sync(
         self, owner: str, schedules: Mapping[str, ScheduleSpec], *, take_over: bool = False
@@ -244,14 +254,14 @@ class Schedules:
 
         :param take_over: take over listed schedules that have another owner or none, instead of failing
         """
-        request = _sync_request(owner, schedules, take_over)
+        request = _sync_request(owner, schedules, take_over, self._encode)
         return _sync_result(self._connection.run(self._sync(request)))
 
     async def async_(
         self, owner: str, schedules: Mapping[str, ScheduleSpec], *, take_over: bool = False
     ) -> SyncResult:
         """The asyncio variant of `sync`. `async` is a reserved word."""
-        request = _sync_request(owner, schedules, take_over)
+        request = _sync_request(owner, schedules, take_over, self._encode)
         return _sync_result(await self._connection.arun(self._sync(request)))
 
     async def _run(self, name: str) -> Handle[Any]:
@@ -318,7 +328,9 @@ class Schedules:
             request.task.accepts_unknown_type = True
 
 
-def _request(name: str, spec: ScheduleSpec) -> schedule_service_pb2.PutScheduleRequest:
+def _request(
+    name: str, spec: ScheduleSpec, encode: Encode
+) -> schedule_service_pb2.PutScheduleRequest:
     options, timezone = spec.options, spec.timezone
     child_key(options, is_child=False)
     with converting("misfire", spec.misfire, '"once" or "skip"'):
@@ -327,7 +339,10 @@ def _request(name: str, spec: ScheduleSpec) -> schedule_service_pb2.PutScheduleR
         name=name,
         timezone=str(timezone) if isinstance(timezone, tzinfo) else timezone,
         task=submission_of(
-            spec.type, spec.data, {**options, "traceparent": options.get("traceparent") or ""}
+            spec.type,
+            spec.data,
+            {**options, "traceparent": options.get("traceparent") or ""},
+            partial(encode, spec.type),
         ),
         paused=False if spec.paused is None else spec.paused,
         resume=spec.paused is False,
@@ -359,7 +374,7 @@ def _wire_time(field: str, time: datetime | None) -> int | None:
 
 
 def _sync_request(
-    owner: str, schedules: Mapping[str, ScheduleSpec], take_over: bool
+    owner: str, schedules: Mapping[str, ScheduleSpec], take_over: bool, encode: Encode
 ) -> schedule_service_pb2.SyncSchedulesRequest:
     if not isinstance(schedules, Mapping) or not all(
         isinstance(name, str) and isinstance(spec, ScheduleSpec) for name, spec in schedules.items()
@@ -371,7 +386,7 @@ def _sync_request(
         request.take_over = take_over
     for name, spec in schedules.items():
         try:
-            request.schedules.append(_request(name, spec))
+            request.schedules.append(_request(name, spec, encode))
         except RefusedError as error:
             error.add_note(f"in the schedule {name}")
             raise

@@ -218,7 +218,9 @@ def _spec_of(entry: Mapping[str, Any]) -> ScheduleSpec:
     data = task._data_of(args, dict(entry.get("kwargs") or {}))
     options = translate("apply_async", entry.get("options") or {}, task._options_for(args))
     options.pop("on_commit", None)
-    validate(submission_of(task.name, data, cast(Options, options)))
+    validate(
+        submission_of(task.name, data, cast(Options, options), partial(app._encode, task.name))
+    )
     project_zone = settings.TIME_ZONE or "UTC"
     return ScheduleSpec(
         entry["schedule"],

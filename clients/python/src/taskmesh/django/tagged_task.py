@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import inspect
+import json
 from collections.abc import Callable
 from datetime import date, datetime, time
 from decimal import Decimal
@@ -12,7 +13,7 @@ from uuid import UUID
 
 from django.utils.functional import Promise
 
-from ..values import MAX_SAFE_INTEGER, MismatchError
+from ..values import MAX_SAFE_INTEGER, MismatchError, json_of
 from .registry import DjangoTask
 
 P = ParamSpec("P")
@@ -43,13 +44,18 @@ def tagged(value: Any) -> Any:
     if isinstance(value, list | tuple):
         return [tagged(item) for item in value]
     if isinstance(value, dict) and value.keys() != TAG_KEYS:
-        return {key: tagged(item) for key, item in value.items()}
+        return {_key_text(key): tagged(item) for key, item in value.items()}
     if isinstance(value, int) and abs(value) <= MAX_SAFE_INTEGER:
         return value
     for tag, (kind, encode, _) in CODECS.items():
         if isinstance(value, kind):
             return {"$type": tag, "$value": encode(value)}
     return value
+
+
+def _key_text(key: Any) -> Any:
+    """Celery and Django also turn these keys into strings."""
+    return json.dumps(key) if isinstance(key, int | float | None) else key
 
 
 def untagged(value: Any) -> Any:
@@ -73,6 +79,10 @@ class TaggedTask(DjangoTask[P, R]):
 
     def _parameter_type(self, key: str) -> Any:
         return Any
+
+    def _result_json(self, value: Any) -> str:
+        """A task that was written for Celery may return a date without an annotation."""
+        return json_of(value, "result")
 
     def _data_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         return {key: tagged(value) for key, value in super()._data_of(args, kwargs).items()}

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from ..values import json_of
+from ..round_trip import untyped_json
 
 MAX_BYTES = 8_192
 
@@ -48,7 +48,7 @@ def progress_of(value: Any) -> Progress:
         if 0 <= percent <= 100 or math.isinf(percent):
             return Progress(clamped(percent), None)
         value = value if isinstance(value, int) else percent
-    data = json_of(value, "progress")
+    data = untyped_json(value, "progress")
     if (size := len(data.encode())) > MAX_BYTES:
         raise ValueError(f"it has {size} bytes")
     return Progress(None if percent is None or math.isnan(percent) else clamped(percent), data)

@@ -24,12 +24,10 @@ from ..errors import (
     is_retryable,
     leaves_of,
     message_of,
-    warn_once,
 )
 from ..gen.external_worker_service_pb2 import TaskToRun
 from ..gen.task_pb2 import TaskError
 from ..gen.worker_service_pb2 import TaskFailure, TaskReport
-from ..round_trip import FOR_ANY_READER, encode_as
 from ..steps.current_task import CurrentTask, ObservedTask, running, sanitize_text
 from ..steps.introspection import is_sdk_frame
 from ..steps.link import Link
@@ -459,7 +457,7 @@ def logged_failure(
 
 def result_of(task: Task[..., Any], value: Any, assigned: TaskToRun | None = None) -> str:
     try:
-        text = native_json(value) or converted_result(task, value)
+        text = native_json(value) or task._result_json(value)
         size = len(text.encode())
     except (TypeError, ValueError, RecursionError) as error:
         raise UnusableResult(f"the handler's result is not JSON-serializable: {error}") from None
@@ -470,14 +468,6 @@ def result_of(task: Task[..., Any], value: Any, assigned: TaskToRun | None = Non
             f"the handler's result is {size} bytes of JSON; the limit is {limit >> 20} MiB: "
             f"{upgrade}store it elsewhere and use a reference"
         )
-    return text
-
-
-def converted_result(task: Task[..., Any], value: Any) -> str:
-    """A lossy conversion is only logged, because the handler has already done its work."""
-    text, change = encode_as(value, task._annotation("return"), "result", FOR_ANY_READER)
-    if change:
-        warn_once(f"{task.name}: {change.message}")
     return text
 
 
