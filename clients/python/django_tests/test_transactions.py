@@ -82,7 +82,7 @@ def test_invalid_submissions_fail_inside_the_transaction(captured: LocalMesh) ->
     assert captured.tasks == []
 
 
-def test_a_failure_after_the_commit_is_reported(mesh: Any, caplog: Any) -> None:
+def test_the_commit_raises_a_rejection_after_its_other_work(mesh: Any, caplog: Any) -> None:
     failures = []
 
     def record(submission: Any, error: Any, **_: Any) -> None:
@@ -90,11 +90,12 @@ def test_a_failure_after_the_commit_is_reported(mesh: Any, caplog: Any) -> None:
 
     submission_failed.connect(record)
     with mesh.run(app):
-        with transaction.atomic():
+        with pytest.raises(RefusedError, match="has committed"), transaction.atomic():
             rejected = app.submit("undeclared")
+            transaction.on_commit(lambda: failures.append("callback"))
             later = note_of.submit(Order.objects.create(note="committed").id)
         assert later.result(60) == "committed"
-    assert failures == [("undeclared", "unknown_type")]
+    assert failures == [("undeclared", "unknown_type"), "callback"]
     assert f"submitting undeclared {rejected.id} failed" in caplog.text
     with pytest.raises(RefusedError, match="undeclared"):
         rejected.result()
@@ -185,91 +186,84 @@ def test_a_failing_callback_drops_only_other_callbacks(captured: LocalMesh) -> N
 
 @pytest.mark.parametrize("code", ["overloaded", "outcome_unknown"])
 def test_a_temporary_failure_is_retried_in_order(mesh: Any, monkeypatch: Any, code: str) -> None:
-    submit, is_failing, sent, created = Connection.submit, True, [], []
+    submit, tries = Connection.submit, []
 
     async def unreliable(self: Connection, request: Any) -> Any:
-        fails = is_failing and request.data == '{"*args":[1]}'
-        if not (fails and code == "overloaded"):
+        tries.append(request.id)
+        if len(tries) > 2 or code == "outcome_unknown":
             response = await submit(self, request)
-            created.append(request.id)
-        if fails:
+        if len(tries) <= 2:
             raise UnavailableError(code, "injected")
-        sent.append(request.id)
         return response
 
     monkeypatch.setattr(Connection, "submit", unreliable)
     monkeypatch.setattr("taskmesh.django.deferred.RETRY_INTERVAL_SECONDS", 0.01)
-    with mesh.run(app):
-        with transaction.atomic():
-            results = [echo.apply_async([number], concurrency_key="k") for number in (1, 2)]
-        assert [one.state for one in results] == ["PENDING"] * 2
-        fences = {id: app.handle(id).wait(60).fence for id in set(created)}
-        is_failing = False
-        assert [one.get(60) for one in results] == ["((1,), {})", "((2,), {})"]
-        assert sent == [one.id for one in results]
-        assert {id: app.handle(id).info().fence for id in fences} == fences
-
-
-@pytest.mark.parametrize("error", [UnavailableError("no_node", "down"), OSError("unexpected")])
-def test_a_lasting_failure_is_signalled(captured: Any, monkeypatch: Any, error: Exception) -> None:
-    failures = []
-
-    def record(submission: Any, error: Exception, **_: Any) -> None:
-        failures.append((submission.id, error))
-
-    async def fail(_: Any) -> None:
-        raise error
-
-    submission_failed.connect(record)
-    monkeypatch.setattr(captured, "submit", fail)
-    monkeypatch.setattr("taskmesh.django.deferred.RETRY_INTERVAL_SECONDS", 0.01)
-    monkeypatch.setattr("taskmesh.django.deferred.RETRY_FOR_SECONDS", 0.1)
     with transaction.atomic():
-        handle = cleanup.submit()
-    with pytest.raises(type(error), match=str(error)):
-        handle.result(60)
-    eventually("the signal is sent", lambda: failures)
-    assert failures == [(handle.id, error)]
+        first, second = (echo.apply_async([number], concurrency_key=code) for number in (1, 2))
+    assert tries == [first.id] * 3 + [second.id]
+    assert app.cancel_many(concurrency_key=code) == 2
 
 
-EXIT = """
-from django.db import transaction
-from taskmesh.django import app, deferred, submission_failed
-deferred.RETRY_FOR_SECONDS, deferred.RETRY_INTERVAL_SECONDS = 600, 0.01
-submission_failed.connect(lambda submission, **_: print("lost", submission.type), weak=False)
-with transaction.atomic():
-    app.submit("mail")
-"""
-
-
-def test_an_exiting_process_signals_what_it_could_not_send() -> None:
+@pytest.fixture
+def outage(settings: Any) -> Iterator[dict[str, Any]]:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         config = {"NODES": f"127.0.0.1:{closed.getsockname()[1]}", "TIMEOUT": 0.1}
-        variables = environment(
-            TEST_DATABASE=connection.settings_dict["NAME"], TEST_TASKMESH=json.dumps(config)
-        )
-        command = [sys.executable, "manage.py", "shell", "-v0", "-c", EXIT]
-        output = subprocess.check_output(command, cwd=HERE, env=variables, timeout=60)
-    assert output == b"lost mail\n"
+        settings.TASKMESH = {**config, "TEST_MODE": "mesh"}
+        yield config
+
+
+def test_an_outage_fails_the_view_and_signals_each_task(outage: Any) -> None:
+    failures = []
+
+    def record(error: Any, **_: Any) -> None:
+        failures.append(error.code)
+
+    def view(_: Any) -> None:
+        Order.objects.create(note="committed")
+        billing.describe.enqueue(7) if django.VERSION >= (6,) else echo.delay(1)
+        cleanup.submit()
+
+    submission_failed.connect(record)
+    with pytest.raises(UnavailableError, match="submitting 2 of its tasks failed"):
+        transaction.atomic(view)(None)
+    assert Order.objects.count() == 1
+    # The second task does not wait for the timeout again.
+    assert failures[1:] == ["not_submitted"]
+
+
+COMMAND = """
+from django.db import transaction
+from shop.tasks import echo
+with transaction.atomic():
+    echo.delay()
+"""
+
+
+def test_an_outage_fails_a_command(outage: Any) -> None:
+    variables = environment(
+        TEST_DATABASE=connection.settings_dict["NAME"], TEST_TASKMESH=json.dumps(outage)
+    )
+    command = [sys.executable, "manage.py", "shell", "-v0", "-c", COMMAND]
+    process = subprocess.run(
+        command, cwd=HERE, env=variables, timeout=60, capture_output=True, check=False
+    )
+    assert (process.returncode, b"has committed" in process.stderr) == (1, True)
+
+
+def test_a_failed_submission_fails_the_task(mesh: Any) -> None:
+    @task(name="submits_undeclared", max_attempts=1)
+    def parent() -> None:
+        with transaction.atomic():
+            app.submit("undeclared")
+
+    with mesh.run(app):
+        assert "undeclared" in (parent.submit().wait(60).error or "")
 
 
 def test_a_handler_submits_a_committed_child_once(mesh: Any) -> None:
     with mesh.run(app):
         assert submit_in_transaction.submit().result(60) == ["shop"]
-
-
-def test_a_task_can_be_revoked_while_its_submission_is_retried(mesh: Any, monkeypatch: Any) -> None:
-    async def overloaded(*_: Any) -> None:
-        raise UnavailableError("overloaded", "injected")
-
-    monkeypatch.setattr("taskmesh.django.deferred.RETRY_INTERVAL_SECONDS", 0.01)
-    with monkeypatch.context() as patch:
-        patch.setattr(Connection, "submit", overloaded)
-        with transaction.atomic():
-            result = echo.delay(1)
-        result.revoke()
-    assert result.handle.wait(60).status == "cancelled"
 
 
 def outbox_ids() -> list[str]:

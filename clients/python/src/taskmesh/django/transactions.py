@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
 from weakref import WeakValueDictionary
@@ -21,7 +22,7 @@ from ..gen import task_pb2
 from ..gen.task_service_pb2 import SubmitTaskRequest
 from ..gen.transaction_pb2 import Change, SubmitChange, TaskRef, Transaction
 from ..transport.writes import time_ms_of
-from .deferred import DeferredHandle, DeferredTask, sender
+from .deferred import DeferredHandle, DeferredTask, send
 
 #: What a task that is cancelled before its submission keeps for a manual retry, by its outbox name.
 KEPT_OPTIONS = {
@@ -33,10 +34,12 @@ KEPT_OPTIONS = {
     "requires": "requires",
     "timeoutMs": "timeout_ms",
 }
-#: By ID. A task disappears with its commit hook, or after its last retry.
+#: By ID. A task disappears with its commit hook.
 _deferred: WeakValueDictionary[str, DeferredTask] = WeakValueDictionary()
 #: By ID. The commit hook keeps a handle alive.
 _outbox_handles: WeakValueDictionary[str, OutboxHandle] = WeakValueDictionary()
+#: The errors of the submissions of the commit whose hooks are running.
+_commit_errors: ContextVar[list[Exception]] = ContextVar("taskmesh_commit_errors")
 
 
 def open_transactions(on_commit: object) -> list[Any]:
@@ -78,14 +81,32 @@ def _run_commit_hooks(database: Any, run_hooks: Callable[[], None]) -> None:
     database.validate_no_atomic_block()
     # Django removes each callback from this list before it calls it.
     remaining = database.run_on_commit
+    with _raising_submission_errors():
+        try:
+            run_hooks()
+        except BaseException:
+            with ExitStack() as stack:
+                for _, callback, _ in reversed(remaining):
+                    if isinstance(callback, CommitHook):
+                        stack.callback(callback)
+            raise
+
+
+@contextmanager
+def _raising_submission_errors() -> Iterator[list[Exception]]:
+    """Raises the first one at the end, because Django skips the callbacks after one that raises."""
+    errors: list[Exception] = []
+    token = _commit_errors.set(errors)
     try:
-        run_hooks()
-    except BaseException:
-        with ExitStack() as stack:
-            for _, callback, _ in reversed(remaining):
-                if isinstance(callback, CommitHook):
-                    stack.callback(callback)
-        raise
+        yield errors
+    finally:
+        _commit_errors.reset(token)
+    if errors:
+        errors[0].add_note(
+            f"The transaction has committed, but submitting {len(errors)} of its tasks failed. "
+            "To store tasks with the transaction, set TASKMESH['OUTBOX']."
+        )
+        raise errors[0]
 
 
 class OutboxHandle(DeferredHandle):
@@ -136,8 +157,12 @@ class Deferred:
         if self._uncommitted == 0:
             tasks = [one for one in self._tasks if one.handle._withdrawn is None]
             self._tasks = []
-            sender.get().send(tasks)
-            self._connection.after_submitting(one.handle.id for one in tasks)
+            with ExitStack() as stack:
+                # Django's tests can call a hook without a commit.
+                if (errors := _commit_errors.get(None)) is None:
+                    errors = stack.enter_context(_raising_submission_errors())
+                send(self._connection, tasks, errors)
+                self._connection.after_submitting(one.handle.id for one in tasks)
 
 
 def withdraw(id: str, outbox_alias: str | None) -> bool:
@@ -177,7 +202,7 @@ def _delete_row(database: Any, id: str) -> None:
 
 
 def unsent_task(id: str, outbox_alias: str | None) -> task_pb2.Task | None:
-    """A task that waits in the outbox, or in this process for a commit or a retry."""
+    """A task that waits in the outbox, or in this process for a commit."""
     if not (fields := _unsent_fields(id, outbox_alias)):
         return None
     fields.setdefault("status", task_pb2.TASK_STATUS_PENDING)
