@@ -3,6 +3,7 @@
 import errno
 import functools
 import threading
+import time
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from typing import Any
@@ -225,3 +226,15 @@ def test_a_decorator_receives_the_arguments_as_they_were_passed() -> None:
 def test_an_unsupported_feature_is_named(feature: str, use: Any) -> None:
     with pytest.raises(UnsupportedFeatureError, match=feature):
         use()
+
+
+@pytest.mark.parametrize(("hours", "expires", "state"), [(1, 600, "SUCCESS"), (-1, 0, "REVOKED")])
+def test_an_expiry_ignores_the_offset_of_the_clock(
+    mesh: Any, transactional_db: None, monkeypatch: Any, hours: int, expires: int, state: str
+) -> None:
+    time_ns = time.time_ns
+    monkeypatch.setattr(time, "time_ns", lambda: time_ns() + hours * 3_600 * 10**9)
+    with mesh.run(app):
+        result = echo.apply_async(expires=expires)
+        result.handle.wait(60)
+        assert result.state == state

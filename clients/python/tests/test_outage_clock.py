@@ -1,7 +1,5 @@
 """The clock that postpones default timeouts while the mesh waits for Redis."""
 
-from types import SimpleNamespace
-
 import pytest
 
 from taskmesh import App
@@ -13,7 +11,7 @@ def test_only_a_default_timeout_stops(
     monkeypatch: pytest.MonkeyPatch, timeout: float | None, elapsed: list[float]
 ) -> None:
     now = 0.0
-    monkeypatch.setattr(outage_clock, "time", SimpleNamespace(monotonic=lambda: now))
+    monkeypatch.setattr(outage_clock, "monotonic", lambda: now)
     clock = App("127.0.0.1:1", timeout=timeout).connection.outage
     readings = []
 

@@ -192,6 +192,7 @@ export const CLUSTER = table<
   | "contradictions"
   | "slackMs"
   | "redisWaitMs"
+  | "nowMs"
   | "maxDataBytes"
   | "fitness"
 >()({

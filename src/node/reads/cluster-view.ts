@@ -71,6 +71,7 @@ export class ClusterView implements ClusterReads {
       maxDataBytes: maxBodyBytes(config.limits),
       fitness: { findings: monitor.findings(), machines: monitor.machines },
       redisWaitMs: failover?.announcedMs || undefined,
+      nowMs: this.#node.now(),
     };
   }
 

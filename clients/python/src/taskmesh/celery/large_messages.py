@@ -12,7 +12,6 @@ from ..errors import invalid
 from ..gen import transaction_pb2 as pb
 from ..gen.query_pb2 import Query, VariableRange
 from ..gen.task_pb2 import Task
-from ..times import now_ms
 from ..transport.writer import active_writer
 
 if TYPE_CHECKING:
@@ -44,7 +43,8 @@ def upload(store: Store, submission: pb.Change, message: dict[str, Any]) -> pb.C
     place = pb.Placement(run_at_ms=task.run_at_ms) if task.run_at_ms else pb.Placement(front=False)
     marks = {key: value for key, value in message.items() if key.startswith("taskmesh.")}
     task.data = json.dumps({"headers": shown, **marks, PARTS: len(starts)})
-    task.run_at_ms = now_ms() + (TASK_UPLOAD_MS if active_writer() else UPLOAD_MS)
+    task.ClearField("run_at_ms")
+    task.delay_ms = TASK_UPLOAD_MS if active_writer() else UPLOAD_MS
     task.requires.append(PARTS_LABEL)
     owner = pb.TaskRef(queue=task.queue, id=task.id, states=["TASK_STATE_DELAYED"])
     for index, start in enumerate(starts):

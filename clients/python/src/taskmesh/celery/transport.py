@@ -397,7 +397,8 @@ class Channel(virtual.Channel):
             if headers.get("retries"):
                 task.metadata[RETRIES] = str(headers["retries"])
             if (delay_ms := (eta_ms := _eta_ms(headers)) - now_ms()) > 0:
-                task.run_at_ms = eta_ms
+                # Celery has computed the ETA and the expiry from this machine's clock.
+                task.run_at_ms = self._app.connection.log_clock().log_time_of(eta_ms)
             is_large = len(data) > DEFAULT_DATA_LIMIT_BYTES and not self._fits(task)
             changes.append(upload(self._store, change, message) if is_large else change)
             if delay_ms > 0:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import math
 import re
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -15,6 +14,7 @@ from ..errors import UnavailableError, invalid
 from ..gen.task_service_pb2 import WatchTasksRequest, WatchTasksResponse
 from ..task_info import OUTCOMES, Status, status_of, time_of
 from ..transport.channel import RpcError
+from ..transport.clocks import monotonic
 from ..transport.connection import Connection
 from ..transport.mesh import AVOID_SECONDS
 from ..transport.outcomes import CallOutcome, classify_failure
@@ -173,7 +173,7 @@ async def follow(
             if is_final and failure.problem is not None and connection.outage.now() >= deadline:
                 raise error from failure
             if node is not None:
-                node.avoided_until = time.monotonic() + AVOID_SECONDS
+                node.avoided_until = monotonic() + AVOID_SECONDS
         await asyncio.sleep(RETRY_SECONDS)
 
 

@@ -10,7 +10,7 @@ from ..client.base import positive_seconds
 from ..errors import converting, invalid
 from ..steps.current_task import CurrentTask
 from ..times import seconds_of
-from .registry import DjangoOptions
+from .registry import DjangoOptions, app
 from .unsupported import unsupported_option
 
 #: Metadata for the options that the worker applies. Unlike `expires`, the mesh's `deadline`
@@ -66,6 +66,13 @@ def to_aware_datetime(field: str, time: Any) -> datetime:
     with converting(field, time, "a datetime"):
         parsed: datetime = datetime.fromisoformat(time) if isinstance(time, str) else time
         return parsed.replace(tzinfo=UTC) if parsed.utcoffset() is None else parsed
+
+
+def has_expired(current: CurrentTask, expiry: datetime) -> bool:
+    """Seconds count from the submission, in log time. A datetime may come from either clock."""
+    if EXPIRES_AT in current.metadata and expiry > datetime.now(UTC):
+        return False
+    return expiry.timestamp() * 1000 <= app.connection.log_clock().now_ms()
 
 
 def expiry_of(current: CurrentTask) -> datetime | None:

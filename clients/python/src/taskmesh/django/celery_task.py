@@ -25,7 +25,14 @@ from ..steps.current_task import CurrentTask, current_task
 from ..validation import MAX_ATTEMPTS, MAX_METADATA, MAX_TEXT_LENGTH
 from ..values import MismatchError
 from ..worker.attempt import MAX_RETRY_DELAY_SECONDS
-from .celery_options import IGNORE_RESULT, SOFT_TIME_LIMIT, expiry_of, to_aware_datetime, translate
+from .celery_options import (
+    IGNORE_RESULT,
+    SOFT_TIME_LIMIT,
+    expiry_of,
+    has_expired,
+    to_aware_datetime,
+    translate,
+)
 from .celery_result import REVOKE_EVENT, AsyncResult
 from .registry import app, type_of
 from .tagged_task import TaggedTask, untagged
@@ -296,7 +303,7 @@ class SharedTask(TaggedTask[..., R]):
         if current.attempt > 1 or (current._link and current._link.run.assigned.resumed):
             _raise_if_revoked(current)
         expiry = expiry_of(current)
-        if expiry is not None and expiry <= datetime.now(UTC):
+        if expiry is not None and has_expired(current, expiry):
             raise TaskRevokedError(f"the task expired at {expiry.isoformat()}")
         request = Request(
             id=current.id,

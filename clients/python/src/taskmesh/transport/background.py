@@ -18,6 +18,7 @@ from functools import partial
 from typing import Any, TypeVar
 from weakref import WeakSet
 
+from .clocks import monotonic
 from .green_threads import (
     forward_logs,
     is_green,
@@ -38,6 +39,14 @@ for _name in ("hpack.hpack", "hpack.table"):
     logging.getLogger(_name).addFilter(lambda _: asyncio._get_running_loop() not in _loops)
 
 
+def _new_loop() -> asyncio.AbstractEventLoop:
+    loop = asyncio.new_event_loop()
+    # Otherwise no timeout would expire under freezegun. uvloop has a clock of its own.
+    if isinstance(loop, asyncio.BaseEventLoop):
+        vars(loop)["time"] = monotonic
+    return loop
+
+
 class BackgroundLoop:
     def __init__(self) -> None:
         created: Future[asyncio.AbstractEventLoop] = Future()
@@ -49,7 +58,7 @@ class BackgroundLoop:
                 forward_logs(post)
             # A green selector belongs to the thread that creates it.
             try:
-                loop = asyncio.new_event_loop()
+                loop = _new_loop()
             except Exception as error:
                 post(created.set_exception, error)
                 return
@@ -126,7 +135,7 @@ class OnDemandLoop(BackgroundLoop):
     """
 
     def __init__(self) -> None:
-        self.loop = asyncio.new_event_loop()
+        self.loop = _new_loop()
         _loops.add(self.loop)
         self._lock = threading.Lock()
         self._thread: threading.Thread | None = None

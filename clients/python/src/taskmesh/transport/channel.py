@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
-import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -28,6 +27,7 @@ from h2.exceptions import H2Error
 from ..errors import RefusedError, invalid
 from ..gen.task_service_pb2 import Problem
 from .access_token import Authorization, Token
+from .clocks import monotonic
 from .dial import host_and_port, open_socket, with_redial
 from .forks import PerProcess
 from .handshakes import Handshakes
@@ -122,14 +122,14 @@ class Channel(client.Channel):
             return None
         if self._connecting is None or self._connecting.done():
             self._connecting = asyncio.create_task(self._try_to_connect())
-            self._connecting_since = time.monotonic()
+            self._connecting_since = monotonic()
         return self._connecting
 
     @property
     def connecting_seconds(self) -> float:
         """The age of the current connection attempt, or 0."""
         is_pending = self._connecting is not None and not self._connecting.done()
-        return time.monotonic() - self._connecting_since if is_pending else 0.0
+        return monotonic() - self._connecting_since if is_pending else 0.0
 
     @property
     def is_open(self) -> bool:

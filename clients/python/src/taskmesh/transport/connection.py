@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -22,6 +21,7 @@ from ..validation import (
 )
 from .background import BackgroundLoop, create_loop
 from .channel import Channels
+from .clocks import LogClock, monotonic
 from .delivery import Delivery, current_delivery
 from .forks import PerProcess
 from .mesh import OPTIONAL_FIELDS_VERSION, Mesh
@@ -73,6 +73,16 @@ class Connection:
     def background(self) -> BackgroundLoop:
         return self._background.get()
 
+    def log_clock(self) -> LogClock:
+        """Blocks for the first reading. Without a leader, the result follows the local clock."""
+        if self.is_local:
+            return LogClock()
+
+        async def read() -> LogClock:
+            return await self.mesh.read_log_clock()
+
+        return self.background.run(read())
+
     def close(self) -> None:
         """The next call connects again."""
 
@@ -101,10 +111,10 @@ class Connection:
 
     def _check_data_size(self, size_bytes: int) -> None:
         """Applies the mesh's limit or, if no node responds, the last known one or the default."""
-        if size_bytes > self._data_limit_bytes or time.monotonic() >= self._data_limit_expires_at:
+        if size_bytes > self._data_limit_bytes or monotonic() >= self._data_limit_expires_at:
             with suppress(TaskmeshError):
                 self._data_limit_bytes = self.run(self._read_data_limit())
-            self._data_limit_expires_at = time.monotonic() + DATA_LIMIT_TTL_SECONDS
+            self._data_limit_expires_at = monotonic() + DATA_LIMIT_TTL_SECONDS
         if size_bytes > self._data_limit_bytes:
             rule = f"must have at most {self._data_limit_bytes} bytes as JSON, not {size_bytes}"
             raise invalid("data", f"{rule}: pass a reference, or raise limits.bodyBytes")
@@ -207,7 +217,7 @@ class Connection:
         return self._transfers.get() if self._is_default_timeout else None
 
     def _create_writes(self) -> Writes:
-        now = self.mesh.now if self._is_default_timeout else time.monotonic
+        now = self.mesh.now if self._is_default_timeout else monotonic
         return Writes(self.mesh, self.retry_for, now)
 
 
@@ -216,7 +226,7 @@ async def with_timeout(
     work: Coroutine[Any, Any, T],
     timeout_detail: str = "the operation may or may not have been applied",
     clock: TransferClock | None = None,
-    now: Callable[[], float] = time.monotonic,
+    now: Callable[[], float] = monotonic,
     delivery: Delivery | None = None,
 ) -> T:
     try:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-import time
 from collections.abc import Iterable
 from contextlib import suppress
 
+from .clocks import monotonic
 from .dial import open_socket
 
 PROBE_SECONDS = 5.0
@@ -52,8 +52,8 @@ class Handshakes:
         probed_at, _ = self._probes.get(address, (-PROBE_SECONDS, None))
         if has_tls:
             self.record_failure(address, error)
-        elif time.monotonic() - probed_at >= PROBE_SECONDS:
-            self._probes[address] = time.monotonic(), asyncio.create_task(self._probe(address))
+        elif monotonic() - probed_at >= PROBE_SECONDS:
+            self._probes[address] = monotonic(), asyncio.create_task(self._probe(address))
 
     async def _probe(self, address: str) -> None:
         """Sends nothing but a handshake, so the peer need not be verified."""

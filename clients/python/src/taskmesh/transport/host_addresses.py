@@ -10,12 +10,12 @@ import asyncio
 import encodings.idna
 import math
 import socket
-import time
 from _socket import getaddrinfo as native_getaddrinfo
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from .clocks import monotonic
 from .forks import PerProcess
 from .green_threads import is_green, start_native_thread
 
@@ -45,7 +45,7 @@ async def addresses_of(host: str, port: int) -> Addresses:
     lookup = _look_up(target)
     if target not in _known:
         await lookup.wait(None)
-    elif (seconds := lookup.started_at + FRESH_RESULT_SECONDS - time.monotonic()) > 0:
+    elif (seconds := lookup.started_at + FRESH_RESULT_SECONDS - monotonic()) > 0:
         await lookup.wait(seconds)
     if known := _known.get(target):
         return list(known[0])
@@ -55,7 +55,7 @@ async def addresses_of(host: str, port: int) -> Addresses:
 def resolve_in_advance(host: str, port: int) -> None:
     """Resolves a host that a failover may need later."""
     _, resolved_at = _known.get((host, port), ([], -math.inf))
-    if not is_ip_address(host) and time.monotonic() - resolved_at >= ADVANCE_INTERVAL_SECONDS:
+    if not is_ip_address(host) and monotonic() - resolved_at >= ADVANCE_INTERVAL_SECONDS:
         _look_up((host, port))
 
 
@@ -71,7 +71,7 @@ def is_ip_address(host: str) -> bool:
 class Lookup:
     """Shared by the event loops of a process."""
 
-    started_at: float = field(default_factory=time.monotonic)
+    started_at: float = field(default_factory=monotonic)
     error: OSError | None = None
     is_finished: bool = False
     waiters: set[tuple[asyncio.AbstractEventLoop, asyncio.Event]] = field(default_factory=set)
@@ -105,7 +105,7 @@ def _look_up(target: Target) -> Lookup:
     def run() -> None:
         try:
             addresses = _getaddrinfo(target)
-            _known[target] = addresses, time.monotonic()
+            _known[target] = addresses, monotonic()
             for oldest in list(_known)[:-MAX_NAMES]:
                 _known.pop(oldest, None)
         except (OSError, UnicodeError) as error:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import deque
 from collections.abc import Callable
 from typing import Any
@@ -17,6 +16,7 @@ from h2.errors import ErrorCodes
 from h2.events import DataReceived, PingAckReceived, RemoteSettingsChanged, SettingsAcknowledged
 from hyperframe.frame import GoAwayFrame
 
+from .clocks import monotonic
 from .transfer_clock import TransferClock
 
 #: Why the calls of a connection failed, if its peer stopped responding.
@@ -67,7 +67,7 @@ class Http2Protocol(H2Protocol):
         self._on_accepted, self._on_rejected = on_accepted, on_rejected
         self._is_accepted = False
         self._clock, self._ping_after = clock, ping_after
-        self._received_at = self._pinged_at = time.monotonic()
+        self._received_at = self._pinged_at = monotonic()
         #: The ticks since the unanswered ping was sent.
         self._ping_ticks: int | None = None
         self._allowed_ticks = 0.0
@@ -94,7 +94,7 @@ class Http2Protocol(H2Protocol):
             ticks = TIMEOUT_PER_RESPONSE_TIME * (self._ping_ticks + 1)
             self._allowed_ticks = min(MAX_PING_TIMEOUT_TICKS, max(self._allowed_ticks, ticks))
             self._schedule_tick(self._ping_after or 0)
-        self._received_at, self._ping_ticks = time.monotonic(), None
+        self._received_at, self._ping_ticks = monotonic(), None
         self._streams_at_last_receive = self.connection.streams_started
         if not self.connection.is_closing():
             super().data_received(data)
@@ -134,7 +134,7 @@ class Http2Protocol(H2Protocol):
         self._ticker = asyncio.get_running_loop().call_later(max(TICK_SECONDS, seconds), self._tick)
 
     def _tick(self) -> None:
-        connection, now = self.connection, time.monotonic()
+        connection, now = self.connection, monotonic()
         self._ticker = None
         if connection.is_closing():
             return
@@ -189,7 +189,7 @@ class Processor(EventsProcessor):
         """
         if self.connection.data_sent >= self._next_ack_at_bytes:
             self._next_ack_at_bytes = self.connection.data_sent + ACK_INTERVAL_BYTES
-            self._pending_acks.append(time.monotonic())
+            self._pending_acks.append(monotonic())
             self._settings_sent += 1
             self.connection._connection.update_settings({})
             self.connection.flush()
@@ -229,7 +229,7 @@ class Processor(EventsProcessor):
             return
         if (download := self._downloads.get(stream)) is None:
             download = self._downloads[stream] = Download()
-        now = time.monotonic()
+        now = monotonic()
         if download.missing_bytes > 0:
             self._clock.transferred(max(download.received_at, now - MAX_FRAME_SECONDS))
         download.add(event.data, now)

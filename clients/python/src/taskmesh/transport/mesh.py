@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import math
 import random
-import time
 import uuid
 import weakref
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -21,6 +20,7 @@ from ..errors import RefusedError, TaskmeshError, UnavailableError
 from ..gen.cluster_service_pb2 import GetClusterRequest, GetClusterResponse
 from ..gen.operation_pb2 import Operation
 from .channel import Channel, Channels, RpcError
+from .clocks import LogClock, monotonic
 from .delivery import current_delivery
 from .dial import seeds_of
 from .known_members import known_members, remember_members
@@ -65,7 +65,7 @@ AVOID_SECONDS = 2.0
 PROXY_TIMEOUT_TTL_SECONDS, MIN_PROXY_TIMEOUT_SECONDS = 600.0, 0.9
 FIRST_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.025, 0.1
 #: How long an operation stays valid, which is far longer than it is retried.
-OPERATION_LIFETIME_SECONDS = 120.0
+OPERATION_LIFETIME_MS = 120_000
 
 
 class HeartbeatTimeout(Exception):
@@ -91,13 +91,12 @@ class Mesh:
         self._discovery: asyncio.Task[None] | None = None
         self._member_timer: asyncio.TimerHandle | None = None
         self._member_query: asyncio.Task[None] | None = None
-        #: How far log time is ahead of this machine's clock, as a rejection reported.
-        self._log_time_ahead_ms = 0
+        self.log_clock = LogClock()
 
     @property
     def max_wait_seconds(self) -> float:
         """For a read that waits. A proxy that times out may also mark the node as failed."""
-        return self._proxy_timeout / 2 if time.monotonic() < self._proxy_timeout_until else math.inf
+        return self._proxy_timeout / 2 if monotonic() < self._proxy_timeout_until else math.inf
 
     @property
     def connected_leader(self) -> str | None:
@@ -150,7 +149,7 @@ class Mesh:
             for node in self._nodes_by_preference(is_write):
                 if not await self._is_reachable(node):
                     continue
-                sent_at, message = time.monotonic(), request(was_sent)
+                sent_at, message = monotonic(), request(was_sent)
                 if on_delivery is not None:
                     on_delivery(1)
                 try:
@@ -172,7 +171,7 @@ class Mesh:
                     self._leader = None
                     break
                 except RpcError as failure:
-                    self._record_proxy_timeout(failure, time.monotonic() - sent_at)
+                    self._record_proxy_timeout(failure, monotonic() - sent_at)
                     outcome, error = classify_failure(failure)
                     if outcome is CallOutcome.REJECTED:
                         # A temporary rejection does not reveal the outcome of an earlier try.
@@ -187,7 +186,7 @@ class Mesh:
                         self._leader = None
                     if outcome is CallOutcome.LOST:
                         may_be_applied, lost_responses = is_write, lost_responses + 1
-                        node.avoided_until = time.monotonic() + AVOID_SECONDS
+                        node.avoided_until = monotonic() + AVOID_SECONDS
                         break
             if self.now() + backoff >= deadline:
                 if may_be_applied:
@@ -243,15 +242,20 @@ class Mesh:
 
     async def with_log_time_expiry(self, send: Callable[[int], Awaitable[T]]) -> T:
         """Sends a request with an expiry, and resends it once if it is rejected for clock skew."""
-        local_expiry_ms = round((time.time() + OPERATION_LIFETIME_SECONDS) * 1000)
         try:
-            return await send(local_expiry_ms + self._log_time_ahead_ms)
+            return await send(self.log_clock.now_ms() + OPERATION_LIFETIME_MS)
         except TaskmeshError as error:
-            problem = problem_of(error.__cause__) if error.code == "expired" else None
+            problem = problem_of(error.__cause__)
             if problem is None or problem.log_time_ms == 0:
                 raise
-            self._log_time_ahead_ms = problem.log_time_ms - round(time.time() * 1000)
-            return await send(local_expiry_ms + self._log_time_ahead_ms)
+            # The rejected call may have waited for a leader, so the time belongs to its end.
+            self.log_clock.observe(problem.log_time_ms, monotonic())
+            return await send(self.log_clock.now_ms() + OPERATION_LIFETIME_MS)
+
+    async def read_log_clock(self) -> LogClock:
+        """Waits for the first discovery of the leader, which reads the time."""
+        await self._refresh_leader()
+        return self.log_clock
 
     def close(self) -> None:
         if self._member_timer is not None:
@@ -308,7 +312,7 @@ class Mesh:
             and seconds >= MIN_PROXY_TIMEOUT_SECONDS
         ):
             self._proxy_timeout = seconds
-            self._proxy_timeout_until = time.monotonic() + PROXY_TIMEOUT_TTL_SECONDS
+            self._proxy_timeout_until = monotonic() + PROXY_TIMEOUT_TTL_SECONDS
 
     async def _call_on_stream(
         self, node: Node, method: Method, request: Any, deadline: float, heartbeat_timeout: float
@@ -354,7 +358,7 @@ class Mesh:
             while response.done() or self.now() < deadline:
                 if is_silent():
                     return HeartbeatTimeout()
-                is_stale = time.monotonic() - self._discovered_at >= SLOW_CALL_SECONDS / 2
+                is_stale = monotonic() - self._discovered_at >= SLOW_CALL_SECONDS / 2
                 if self._discovery is None and is_stale:
                     self._discovery = asyncio.create_task(self._discover_leader(waits_for_all=True))
                 await asyncio.sleep(SLOW_CALL_SECONDS)
@@ -384,7 +388,7 @@ class Mesh:
         if is_write and leader and leader.reachability is Reachability.REACHABLE:
             yield leader
             nodes.remove(leader)
-        now = time.monotonic()
+        now = monotonic()
 
         def rank(node: Node) -> tuple[Reachability, bool, bool]:
             is_avoided = not is_write and node.avoided_until > now
@@ -394,7 +398,7 @@ class Mesh:
         yield from sorted(nodes, key=rank)
 
     async def _refresh_leader(self) -> None:
-        is_stale = time.monotonic() - self._discovered_at > LEADER_REFRESH_SECONDS
+        is_stale = monotonic() - self._discovered_at > LEADER_REFRESH_SECONDS
         if self._discovery is None and (self._leader is None or is_stale):
             self._discovery = asyncio.create_task(self._discover_leader())
         if self._discovery is not None and self._leader is None:
@@ -406,7 +410,7 @@ class Mesh:
 
         :param waits_for_all: a deposed leader may respond first, and still name itself
         """
-        self._discovered_at = time.monotonic()
+        self._discovered_at = monotonic()
         self._schedule_member_refresh()
         is_settled = self._leader and all(node.channel.is_open for node in self._nodes.values())
         queries: list[asyncio.Task[bool]] = []
@@ -441,7 +445,7 @@ class Mesh:
                 if await self._is_reachable(node):
                     if not await self._query_leader(node, MAX_TRY_TIMEOUT_SECONDS):
                         # A partitioned or removed node would keep reporting outdated members.
-                        node.avoided_until = time.monotonic() + 3 * MEMBER_REFRESH_SECONDS
+                        node.avoided_until = monotonic() + 3 * MEMBER_REFRESH_SECONDS
                     return
 
         self._schedule_member_refresh()
@@ -469,7 +473,7 @@ class Mesh:
     async def _query_leader(self, node: Node, timeout: float = DISCOVERY_TIMEOUT_SECONDS) -> bool:
         if not await self._is_reachable(node):
             return False
-        request = GetClusterRequest(without_counts=True)
+        request, sent_at = GetClusterRequest(without_counts=True), monotonic()
         try:
             cluster = await node.call(lambda node: node.cluster.GetCluster, request, timeout)
         except RpcError:
@@ -480,6 +484,8 @@ class Mesh:
             return False
         remember_members(self._seeds, (member.address for member in cluster.members))
         self._version = cluster.version
+        if cluster.now_ms:
+            self.log_clock.observe(cluster.now_ms, sent_at)
         if 0 < self._term < cluster.term:
             for response, (abandon, address) in self._batches.items():
                 if address != cluster.leader_address and not response.done():

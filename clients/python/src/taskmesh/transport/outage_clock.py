@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import time
+from .clocks import monotonic
 
 
 class OutageClock:
@@ -15,15 +15,15 @@ class OutageClock:
         self._stopped_from = self._stopped_until = 0.0
 
     def stopped_seconds(self) -> float:
-        latest_seconds = min(time.monotonic(), self._stopped_until) - self._stopped_from
+        latest_seconds = min(monotonic(), self._stopped_until) - self._stopped_from
         return self._earlier_seconds + latest_seconds
 
     def now(self) -> float:
-        return time.monotonic() - self.stopped_seconds()
+        return monotonic() - self.stopped_seconds()
 
     def announce(self, wait_seconds: float) -> None:
         """:param wait_seconds: how much longer a node waits for Redis; 0 if it is not waiting"""
         if not self.is_fixed:
             self._earlier_seconds = self.stopped_seconds()
-            self._stopped_from = time.monotonic()
+            self._stopped_from = monotonic()
             self._stopped_until = self._stopped_from + wait_seconds

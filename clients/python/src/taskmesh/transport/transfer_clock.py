@@ -6,10 +6,10 @@ On a slow link, every call waits behind such a message. A resend would only add 
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from .clocks import monotonic
 from .watchdog import Watchdog
 
 T = TypeVar("T")
@@ -26,16 +26,16 @@ class TransferClock:
         self._stopped_until = 0.0
 
     def now(self) -> float:
-        return time.monotonic() - self.stopped_seconds
+        return monotonic() - self.stopped_seconds
 
     def transferred(self, since: float) -> None:
         """Data was in transit from the monotonic time `since` until now. Transfers may overlap."""
-        now = time.monotonic()
+        now = monotonic()
         self.stopped_seconds += now - max(since, self._stopped_until)
         self._stopped_until = now
 
     async def wait_for(
-        self, work: Awaitable[T], seconds: float, now: Callable[[], float] = time.monotonic
+        self, work: Awaitable[T], seconds: float, now: Callable[[], float] = monotonic
     ) -> T:
         """:raises TimeoutError: after `seconds` by `now`, without the time of transfers"""
         stopped_before, deadline = self.stopped_seconds, now() + seconds
