@@ -51,10 +51,14 @@ def test_an_invalid_setting_also_fails_a_submission(settings: Any) -> None:
         cleanup.submit()
 
 
-def test_celery_settings_cause_a_warning(settings: Any) -> None:
+def test_celery_settings_are_rejected_unless_celery_reads_them(
+    settings: Any, monkeypatch: Any
+) -> None:
     settings.CELERY_TASK_ALWAYS_EAGER = True
-    (warning,) = checks.run_checks(tags=["taskmesh"])
-    assert "CELERY_TASK_ALWAYS_EAGER" in warning.msg
+    (error,) = checks.run_checks(tags=["taskmesh"])
+    assert error.is_serious() and "CELERY_TASK_ALWAYS_EAGER" in error.msg
+    monkeypatch.setitem(sys.modules, "celery._state", Mock(_get_active_apps=lambda: ["shop"]))
+    assert checks.run_checks(tags=["taskmesh"]) == []
 
 
 def test_long_names_stay_distinct_and_fit_the_mesh(mesh: Any, transactional_db: None) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 from typing import Any
 
 from django.apps import AppConfig
@@ -43,12 +44,18 @@ def check_settings(**_: Any) -> list[Any]:
     if not messages and app.config.schedules:
         app.autodiscover()
         messages += [checks.Error(one, id="taskmesh.E002") for one in declared_schedules()[1]]
-    if names := [name for name in dir(settings) if name.startswith(("CELERY_", "CELERYBEAT_"))]:
+    names = [name for name in dir(settings) if name.startswith(("CELERY_", "CELERYBEAT_"))]
+    if names and not _has_celery_app():
         messages.append(
-            checks.Warning(
-                f"taskmesh does not read {', '.join(names)}",
-                hint="Move what you need to the TASKMESH setting or to the tasks' options.",
-                id="taskmesh.W001",
+            checks.Error(
+                f"taskmesh does not read {', '.join(names)}, and no Celery application is loaded",
+                hint="Move what you need to TASKMESH or to the tasks' options, and remove them.",
+                id="taskmesh.E004",
             )
         )
     return messages
+
+
+def _has_celery_app() -> bool:
+    state = sys.modules.get("celery._state")
+    return bool(state and state._get_active_apps())
