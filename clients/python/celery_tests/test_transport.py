@@ -1,6 +1,7 @@
 """Runs shop.py with Celery's own workers. test/e2e/languages/celery.test.ts starts the mesh."""
 
 import asyncio
+import gc
 import json
 import os
 import signal
@@ -14,14 +15,17 @@ import zlib
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from unittest.mock import Mock
 
+import freezegun
 import kombu
 import pytest
 import redis
 import shop
 from celery import Celery, chord, group
+from celery.exceptions import ChordError, TaskRevokedError
 from kombu.common import Broadcast
 from kombu.exceptions import OperationalError
 
@@ -121,6 +125,8 @@ def redis_url():
         with subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL) as server:
             eventually(path.exists)
             yield f"redis+socket://{path}"
+            # A result unsubscribes when it is collected.
+            gc.collect()
             server.kill()
 
 
@@ -204,6 +210,106 @@ def test_a_program_observes_the_same_on_both_brokers(site):
     assert not [name for name in names if "pidbox" in name or "celeryev" in name or "bcast" in name]
 
 
+@pytest.mark.parametrize("site", ["redis", "mesh"], indirect=True)
+def test_control_commands_reach_delayed_tasks_on_both_brokers(site):
+    app, note = site.app, site.app.tasks["shop.note"]
+    inspect = app.control.inspect(timeout=WAIT_SECONDS, limit=1)
+    site.worker("-Pthreads", "--without-mingle")
+    assert outcome_is_known(site.send("add", 1, 2))
+
+    def send(stamp, countdown):
+        return note.s(stamp).stamp(order=stamp).apply_async(countdown=countdown)
+
+    def scheduled():
+        return {one["request"]["id"] for one in inspect.scheduled()["w0@test"]}
+
+    kept, by_id, terminated = (send("later", 600) for _ in range(3))
+    eventually(lambda: scheduled() == {kept.id, by_id.id, terminated.id})
+    assert inspect.query_task(kept.id)["w0@test"][kept.id][1]["args"] == ["later"]
+    assert app.control.purge() == 0
+    replied = {"reply": True, "limit": 1, "timeout": WAIT_SECONDS}
+    app.control.revoke(by_id.id, **replied)
+    app.control.broadcast("terminate", {"signal": "TERM", "task_id": terminated.id}, **replied)
+    stamped, similar = [send("é-17", 3) for _ in range(10)], send("é-171", 3)
+    app.control.revoke_by_stamped_headers({"order": "é-17"}, **replied)
+    # On Redis, the first worker must have received them before the second starts.
+    assert outcome_is_known(site.send("add", 1, 2))
+    site.worker("-Pthreads", "--without-mingle")
+
+    assert all(map(outcome_is_known, [*stamped, similar]))
+    assert ({one.state for one in stamped}, site.journal()) == ({"REVOKED"}, ["é-171"])
+    if app.conf.broker_url.startswith("taskmesh"):
+        assert [task_of(one).status for one in (by_id, terminated)] == ["cancelled"] * 2
+        replies = app.control.inspect(timeout=WAIT_SECONDS, limit=2)
+        eventually(lambda: len(app.control.ping(timeout=1, limit=2)) == 2)
+        listed = [one["request"]["id"] for all in replies.scheduled().values() for one in all]
+        assert listed == [kept.id]
+
+
+def outcome_is_known(result):
+    return eventually(result.ready)
+
+
+@pytest.mark.parametrize("site", ["mesh"], indirect=True)
+def test_a_task_that_is_cancelled_in_the_mesh_is_revoked_in_the_backend(site):
+    add, total = site.app.tasks["shop.add"], site.app.tasks["process"]
+    purged = [site.send("add", 1, 2, countdown=number % 2 * 600) for number in range(60)]
+    assert site.app.control.purge() == len(purged)
+    site.worker("--without-mingle")
+    retried = site.send("doomed", "first")
+    eventually(lambda: retried.state == "RETRY")
+    joined = chord([add.s(1, 2), add.s(3, 4).set(countdown=600)], total.s()).delay()
+    mesh.handle(task_of(joined.parent.results[1]).id).cancel()
+
+    eventually(lambda: isinstance(joined.result, ChordError))
+    assert ({one.state for one in purged}, retried.state) == ({"REVOKED"}, "RETRY")
+    assert mesh.cancel_many(job_id=retried.id) == 1
+    with pytest.raises(TaskRevokedError):
+        retried.get(WAIT_SECONDS)
+
+
+def test_a_second_application_is_rejected_until_it_has_a_key_prefix(site, capfd):
+    def send(name, backend=None, defines_task=True, **options):
+        app = Celery(name, broker=url_with(TOKEN), backend=backend, set_as_current=False)
+        app.conf.broker_transport_options = options
+        if defines_task:
+            app.task(name="cleanup", shared=False, lazy=False)(eventually)
+        return task_of(app.send_task("cleanup", queue="owned", ignore_result=True)).queue
+
+    assert send("billing", "redis://localhost") == "owned"
+    assert send("billing", "redis://:secret@127.0.0.1:6379/0") == "owned"
+    assert send("client", defines_task=False) == "owned"
+    for other in [("shop",), ("billing", "redis://localhost/1"), ("billing", "redis://127.0.0.2")]:
+        with pytest.raises(RefusedError, match="global_keyprefix"):
+            send(*other)
+    assert send("shop", global_keyprefix="shop-") == "shop-owned"
+    assert send("renamed", global_keyprefix="") == "owned"
+    with pytest.raises(RefusedError, match="global_keyprefix"), site.app.connection() as broker:
+        broker.default_channel.queue_purge("owned")
+    assert site.worker("-Qowned", "-Psolo", "--without-mingle").wait(WAIT_SECONDS) != 0
+    assert "whose name is billing, not shop" in capfd.readouterr().err
+    assert mesh.cancel_many(queue="owned", status=["pending"]) == 4
+    with pytest.raises(RefusedError, match="global_keyprefix"):
+        kombu.Connection(f"taskmesh://{mesh.nodes[0]}/1").connect()
+
+
+@pytest.mark.parametrize("offset", [30, 3_600, -(10**8)])
+def test_a_wrong_or_frozen_clock_changes_nothing(offset):
+    app = Celery(broker=url_with(TOKEN), set_as_current=False)
+    with freezegun.freeze_time(datetime.now(UTC) + timedelta(seconds=offset)):
+        native = App()
+        tasks = [task_of(app.send_task("wait", countdown=600, queue="skewed")) for _ in range(2)]
+        assert [round((one.run_at - one.created_at).total_seconds() / 10) for one in tasks] == [
+            60,
+            60,
+        ]
+        with pytest.raises(TimeoutError):
+            native.handle(tasks[0].id).result(timeout=0.05)
+        native.handle(tasks[0].id).cancel()
+        with app.connection() as broker:
+            assert broker.default_channel.queue_purge("skewed") == 1
+
+
 def test_the_mesh_shows_each_outcome(site):
     site.worker()
     send = site.send
@@ -213,7 +319,7 @@ def test_the_mesh_shows_each_outcome(site):
     delayed.revoke()
     retried = send("flaky")
     expected = {
-        delayed: ("shop.add", "cancelled", "TaskRevokedError"),
+        delayed: ("shop.add", "cancelled", None),
         send("add", 1, 2): ("shop.add", "completed", None),
         send("add", 1, ""): ("shop.add", "dead", "TypeError"),
         send("add", 1, 2, expires=-1): ("shop.add", "cancelled", "TaskRevokedError"),
@@ -314,11 +420,12 @@ def test_a_task_that_kills_its_worker_immediately_runs_once(site):
 
 
 @pytest.mark.parametrize("site", ["scoped"], indirect=True)
-def test_a_token_for_one_queue_is_enough(site):
-    site.worker("-Qmail", "-E")
-    assert outcome_of(site.send("add", 1, 2, queue="mail")) == ("shop.add", "completed", None)
+def test_only_a_publisher_can_do_without_the_control_queue_in_its_token(site, capfd):
+    assert task_of(site.send("add", 1, 2, queue="mail")).status == "pending"
     with pytest.raises(RefusedError, match="celery"):
         site.send("add", 1, 2)
+    assert site.worker("-Qmail", "-Psolo").wait(WAIT_SECONDS) != 0
+    assert "control_queue" in capfd.readouterr().err
 
 
 @pytest.mark.parametrize("site", ["control"], indirect=True)
@@ -468,34 +575,18 @@ def test_a_key_prefix_separates_queues_and_broadcasts(is_redis, redis_url):
         assert [take(queue) for queue in queues] == [0, 1, 2]
 
 
-def test_a_key_prefix_keeps_the_messages_and_tokens_of_earlier_releases():
+def test_a_key_prefix_keeps_the_messages_of_earlier_releases():
     stored = {"body": "old", "content-type": "text/plain", "properties": {"delivery_info": {}}}
     change = Store.submit_change("message", stored, queue="inherited", requires=["celery"])
     mesh.store.transact(Transaction(queue="inherited", changes=[change]))
     with connect("staging:") as broker:
         assert take(broker.SimpleQueue("inherited")) == "old"
-    with connect("staging:", url_with(os.environ["TASKMESH_MAIL_TOKEN"])) as broker:
-        queue = broker.SimpleQueue("mail")
-        queue.put("new")
-        assert take(queue) == "new"
 
 
-def test_a_key_prefix_separates_messages_if_the_token_lacks_the_prefixed_queue():
-    url = url_with(os.environ["TASKMESH_MAIL_TOKEN"])
-    with ExitStack() as stack:
-        staging, production, plain = (
-            stack.enter_context(connect(prefix, url)).SimpleQueue("mail")
-            for prefix in ("staging-", "production-", "")
-        )
-        production.put("production")
-        staging.put("purged")
-        assert staging.clear() == 1
-        staging.put("staging")
-        assert take(staging) == "staging"
-        plain.put("plain")
-        with pytest.raises(RefusedError, match="add the queue staging-mail"):
-            take(staging)
-        assert [take(plain), take(production)] == ["plain", "production"]
+def test_a_token_that_lacks_the_key_prefix_is_rejected():
+    broker = connect("staging-", url_with(os.environ["TASKMESH_MAIL_TOKEN"]))
+    with broker, pytest.raises(RefusedError, match="staging-mail"):
+        broker.Producer().publish("new", routing_key="mail")
 
 
 def test_a_killed_worker_leaves_no_name_that_does_not_expire(site):
@@ -532,15 +623,17 @@ def test_a_running_process_renews_the_bindings_of_its_temporary_queues(monkeypat
         assert broker.default_channel.get_table("renewed") == []
 
 
-def test_redis_options_are_honoured_or_reported(caplog):
-    with connect("", priority_steps=[0, 5], queue_order_strategy="priority") as broker:
+def test_redis_options_are_honoured_or_rejected(monkeypatch):
+    with connect("", priority_steps=[0, 5], visibility_timeout=1) as broker:
         queue = broker.SimpleQueue("steps")
         for priority in (9, 4, 5, 1):
             queue.put(priority, priority=priority)
         # A publish returns once it is committed. Counting waits until it is in the queue too.
         assert queue.qsize() == 4
         assert [take(queue) for _ in range(4)] == [4, 1, 9, 5]
-    assert "queue_order_strategy has no effect" in caplog.text
+    monkeypatch.setattr(celery_worker, "pid", 1)
+    with pytest.raises(RefusedError, match="queue_order_strategy"):
+        connect("", queue_order_strategy="priority").connect()
 
 
 @pytest.mark.parametrize("worker_pid", [0, 1], ids=["client", "worker"])
@@ -601,7 +694,7 @@ def test_a_task_takes_three_log_entries(site):
 
 
 def test_the_heartbeats_of_a_fleet_share_log_entries(site):
-    workers = [site.worker("-Psolo", "--without-mingle") for _ in range(8)]
+    workers = [site.worker("-Psolo", "-Qidle", "--without-mingle") for _ in range(8)]
     state = site.app.events.State()
     with site.app.connection() as connection:
         receiver = site.app.events.Receiver(connection, {"*": state.event})

@@ -4,11 +4,12 @@ from celery.app.backends import BACKEND_ALIASES
 from kombu.transport import TRANSPORT_ALIASES
 
 from ..django_debug import protect_error_reports
-from . import hooks, migration, status_output
+from . import hooks, migration, ownership, status_output
 
 TRANSPORT_ALIASES["taskmesh"] = "taskmesh.celery.transport:Transport"
 BACKEND_ALIASES["taskmesh"] = "taskmesh.celery.backend:Backend"
 hooks.install()
 migration.install()
+ownership.install()
 status_output.install()
 protect_error_reports()

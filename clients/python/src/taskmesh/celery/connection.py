@@ -6,14 +6,17 @@ As with Celery's other brokers, semicolons separate the URLs of several nodes.
 from __future__ import annotations
 
 import functools
+import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from ..client.base import Client, positive_seconds
-from ..errors import converting
+from ..errors import converting, invalid
 from ..transport.connection_string import SCHEME, parse
 from ..transport.target import Target, target_of
+
+DATABASE_NUMBER = re.compile(r"\s*taskmesh://[^/?]*/\d+/?(\?|$)")
 
 
 def settings_of(
@@ -30,6 +33,9 @@ def settings_of(
         text = given if isinstance(given, str) else ",".join(given or ())
     nodes = text.replace(",", " ").split()
     for url in filter(None, urls.split(";") if isinstance(urls, str) else urls or ()):
+        if DATABASE_NUMBER.match(url):
+            remedy = "remove it, and give each application its own global_keyprefix"
+            raise invalid("url", f"has a database number, but a mesh has no databases: {remedy}")
         settings |= parse(url if "://" in url else SCHEME + url.strip(), "url", extra)
         nodes += settings["nodes"]
     return settings | {"nodes": sorted(set(nodes))}

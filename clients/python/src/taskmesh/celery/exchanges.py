@@ -13,9 +13,9 @@ import logging
 import re
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -114,7 +114,9 @@ class Exchanges:
         # Earlier releases stored bindings without the key prefix.
         for prefix in map(_binding_prefix, dict.fromkeys([self._scoped(exchange), exchange])):
             postponed = [key for key in self._postponed.copy() if key.startswith(prefix)]
-            if keys := [*store.scan(self._queue, prefix), *postponed]:
+            with self._requiring_access():
+                keys = [*store.scan(self._queue, prefix), *postponed]
+            if keys:
                 return [tuple(json.loads(key.removeprefix(prefix))) for key in keys]
         return []
 
@@ -129,14 +131,13 @@ class Exchanges:
 
     def subscribe(self) -> None:
         with self._lock:
-            try:
-                self._subscription = self._subscription or self._store.subscribe(
+            if self._subscription is None:
+                # The mesh would accept the subscription, but hide its notices.
+                with self._requiring_access():
+                    self._store.get(self._queue, PREFIX)
+                self._subscription = self._store.subscribe(
                     self._queue, self._on_notice, self._on_interruption
                 )
-            except RefusedError as error:
-                if error.code != "forbidden":
-                    raise
-                self._warn(error)
             self.is_interrupted = False
 
     def forget(self, queue: str) -> None:
@@ -167,12 +168,25 @@ class Exchanges:
         """The default exchange carries only replies, whose routing keys are unique."""
         return exchange and self._key_prefix + exchange
 
+    @property
+    def _access_rule(self) -> str:
+        return (
+            f"remote control, events and exchanges need the queue {self._queue}: add it to the "
+            "token, or set the transport option control_queue to one of the token's queues"
+        )
+
+    @contextmanager
+    def _requiring_access(self) -> Iterator[None]:
+        try:
+            yield
+        except RefusedError as error:
+            if error.code != "forbidden":
+                raise
+            raise RefusedError("forbidden", self._access_rule) from error
+
     def _warn(self, error: BaseException) -> None:
         if isinstance(error, TaskmeshError) and error.code == "forbidden":
-            warn_once(
-                f"remote control and events are off: add the queue {self._queue} to the token, "
-                "or set the transport option control_queue to one of its queues"
-            )
+            warn_once(self._access_rule)
         else:
             logger.warning("a broadcast, event or reply may have been lost: %s", error)
 

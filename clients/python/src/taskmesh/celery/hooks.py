@@ -10,14 +10,13 @@ from typing import TYPE_CHECKING, Any
 from celery import signals
 from celery.bootsteps import RUN
 from celery.exceptions import Ignore, Retry, TaskRevokedError, Terminated
-from kombu.utils.functional import maybe_list
 from vine import promise
 
 from ..errors import message_of
 from ..transport.writer import Writer, current_writer
 from . import time_limits
 from .message import ATTEMPT, Message, unsettled
-from .transport import Channel, Transport, celery_worker
+from .transport import Transport, celery_worker
 
 if TYPE_CHECKING:
     from ..worker.consumer import HeldTask
@@ -58,33 +57,13 @@ def _on_worker_init(sender: Any, **_: Any) -> None:
 @functools.cache
 def _extend_worker() -> None:
     from celery.worker.consumer import Gossip, Mingle
-    from celery.worker.control import Panel
 
+    from . import control
+
+    control.install()
     time_limits.install()
     for step in (Gossip, Mingle):
         step.compatible_transports = {*step.compatible_transports, Transport.driver_type}
-    original = Panel.data["revoke"]
-
-    @functools.wraps(original)
-    def revoke(state: Any, task_id: Any, *args: Any, **kwargs: Any) -> Any:
-        reply = original(state, task_id, *args, **kwargs)
-        channel = getattr(state.consumer.task_consumer, "channel", None)
-        # Workers forget revocations, so delayed tasks must reach them now to be discarded.
-        if isinstance(channel, Channel):
-            channel.receiver.deliver_delayed(maybe_list(task_id) or [])
-        return reply
-
-    original_add = Panel.data["add_consumer"]
-
-    @functools.wraps(original_add)
-    def add_consumer(state: Any, queue: str, *args: Any, **kwargs: Any) -> Any:
-        channel = getattr(state.consumer.task_consumer, "channel", None)
-        # Celery replies with this error. Later, a queue outside the token would stop the worker.
-        if isinstance(channel, Channel):
-            channel.count_pending(queue)
-        return original_add(state, queue, *args, **kwargs)
-
-    Panel.data.update(revoke=revoke, add_consumer=add_consumer)
 
 
 def _on_received(request: Any, **_: Any) -> None:

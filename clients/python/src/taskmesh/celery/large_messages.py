@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import base64
-import json
 import zlib
 from typing import TYPE_CHECKING, Any
+
+from kombu.transport import virtual
+from kombu.utils.json import dumps, loads
 
 from ..client.store import Store
 from ..errors import invalid
@@ -40,9 +42,11 @@ def upload(store: Store, submission: pb.Change, message: dict[str, Any]) -> pb.C
     text = base64.b64encode(zlib.compress(data, 1)).decode()
     starts = range(0, len(text), PART_LENGTH)
     shown = {key: str(headers[key])[:MAX_HEADER_LENGTH] for key in SHOWN_HEADERS if key in headers}
+    if headers.get("stamps"):
+        shown["stamps"] = headers["stamps"]
     place = pb.Placement(run_at_ms=task.run_at_ms) if task.run_at_ms else pb.Placement(front=False)
     marks = {key: value for key, value in message.items() if key.startswith("taskmesh.")}
-    task.data = json.dumps({"headers": shown, **marks, PARTS: len(starts)})
+    task.data = dumps({"headers": shown, **marks, PARTS: len(starts)})
     task.ClearField("run_at_ms")
     task.delay_ms = TASK_UPLOAD_MS if active_writer() else UPLOAD_MS
     task.requires.append(PARTS_LABEL)
@@ -63,6 +67,17 @@ def download(store: Store, task: HeldTask | Task, count: int) -> str | None:
     if len(parts) < count:
         return None
     return zlib.decompress(base64.b64decode("".join(parts))).decode()
+
+
+def stored_message(channel: Any, task: Task) -> Any:
+    """Reads a message without receiving it. Returns None if the task has no complete one."""
+    try:
+        payload = loads(task.data)
+        if PARTS in payload:
+            payload = loads(download(channel._app.store, task, payload[PARTS]) or "")
+        return virtual.Message(payload, channel)
+    except (AttributeError, KeyError, TypeError, ValueError):
+        return None
 
 
 def _key(index: int) -> str:

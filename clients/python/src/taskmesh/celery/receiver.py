@@ -6,23 +6,25 @@ import functools
 import json
 import time
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
+from concurrent.futures import Future
 from typing import Any
 
 from kombu.utils.json import loads
 
 from ..client.app import App
 from ..client.base import Client
-from ..errors import RefusedError, TaskmeshError
+from ..errors import TaskmeshError
 from ..gen.query_pb2 import Query
 from ..gen.task_pb2 import ATTEMPT_OUTCOME_CANCELLED, ATTEMPT_OUTCOME_FAILED
-from ..gen.transaction_pb2 import Change, EditChange, Placement, TaskRef, Transaction
+from ..gen.transaction_pb2 import TaskRef
 from ..worker.consumer import Consumer, HeldTask
 from ..worker.runners import MAX_CONCURRENCY
+from .cancellations import Cancellation, follow
 from .decoding import Decoding
 from .large_messages import PARTS, download
 from .message import Message, requeue, unsettled
-from .transport import DELAYED, LABEL, Channel, _readable, celery_worker
+from .transport import LABEL, Channel, _readable, celery_worker
 
 GET_POLL_SECONDS = 0.02
 #: How long `basic_get` waits for a pending message, which a queue's limits may hold back.
@@ -46,7 +48,13 @@ class Receiver:
         #: The queues of `_consumer`, by their names in the mesh.
         self._consumed: dict[str, str] = {}
         self._stopped: list[Consumer] = []
-        self._inbox: deque[HeldTask | Exception] = deque()
+        self._inbox: deque[HeldTask | Cancellation | Exception] = deque()
+        self._following: Future[None] | None = None
+
+    @property
+    def queues(self) -> list[str]:
+        """The mesh's names of the queues that it consumes."""
+        return list(self._consumed)
 
     def add_queue(self, queue: str) -> None:
         self.stop()
@@ -65,15 +73,6 @@ class Receiver:
     def _limit(self) -> int:
         count = self._channel._prefetch_count
         return count + celery_worker.extra_slots if count else MAX_CONCURRENCY
-
-    def deliver_delayed(self, ids: Iterable[str]) -> None:
-        """Moves the delayed tasks with these Celery IDs to the front of the consumed queues."""
-        tasks = [TaskRef(link=f"{DELAYED}{id}", states=["TASK_STATE_DELAYED"]) for id in ids]
-        front = Placement(front=True)
-        changes = [Change(edit=EditChange(task=task, placement=front)) for task in tasks]
-        for queue in self._consumed if changes else ():
-            sent = self._app.store.start(Transaction(queue=queue, changes=changes))
-            sent.add_done_callback(self._channel._exchanges.log_failure)
 
     def get(self, name: str, no_ack: bool) -> Any:
         inbox: deque[HeldTask | Exception] = deque()
@@ -97,12 +96,18 @@ class Receiver:
             if len(self._consumed) > MAX_CONSUMED_QUEUES:
                 inherited.sort(key=self._channel._count, reverse=True)
             names = own + inherited[: max(0, MAX_CONSUMED_QUEUES - len(own))]
-            self._consumer = self._start_consumer(names, self._receive, self._limit())
+            self._consumer = consumer = self._start_consumer(names, self._receive, self._limit())
+            if celery_worker.controller:
+                following = follow(self._app.store, own, self._receive, lambda: consumer.is_resting)
+                self._following = self._app.connection.background.start(following)
         while self._inbox:
             task = self._inbox.popleft()
             if isinstance(task, Exception):
                 self.stop()
                 raise task
+            if isinstance(task, Cancellation):
+                task.report(self._channel)
+                return True
             callback, no_ack = self._channel._receivers[self._consumed[task.queue]]
             if message := self._message_of(task, no_ack):
                 with message.awaiting_outcome():
@@ -111,7 +116,7 @@ class Receiver:
                 return True
         return False
 
-    def _receive(self, task: HeldTask | Exception) -> None:
+    def _receive(self, task: HeldTask | Cancellation | Exception) -> None:
         # Another application must not wait for this one's event loop.
         if isinstance(task, HeldTask) and self._channel._is_foreign(task):
             task.decline(FOREIGN_REASON)
@@ -175,10 +180,6 @@ class Receiver:
         self._consumed.pop(task.queue, None)
         self.stop()
         task.release(FOREIGN_REASON)
-        # Labels cannot exclude these messages, and the worker has no other queue to read.
-        if name := self._channel._shared.get(task.queue):
-            reason = f"an application without global_keyprefix uses the queue {task.queue}"
-            raise RefusedError("forbidden", f"{reason}: add the queue {name} to the token")
         self._channel._transport.wake()
 
     def _was_retried(self, task: HeldTask) -> bool:
@@ -207,6 +208,8 @@ class Receiver:
         )
 
     def stop(self) -> None:
+        if self._following is not None:
+            self._following.cancel()
         consumer, self._consumer = self._consumer, None
         if consumer is not None:
             consumer.stop()

@@ -17,7 +17,7 @@ from datetime import datetime
 from importlib.metadata import version
 from typing import TYPE_CHECKING, Any
 
-from celery._state import _get_active_apps
+from celery._state import _get_active_apps, _tls
 from celery.utils.nodenames import WORKER_DIRECT_EXCHANGE
 from kombu.transport import virtual
 from kombu.utils.encoding import bytes_to_str
@@ -25,7 +25,8 @@ from kombu.utils.json import dumps, loads
 
 from ..client.base import Client
 from ..client.store import Store
-from ..errors import RefusedError, TaskmeshError, UnavailableError, converting, invalid, warn_once
+from ..errors import RefusedError, TaskmeshError, UnavailableError, converting, invalid
+from ..gen.cluster_service_pb2 import WORKER_STATE_ACTIVE, ListWorkersRequest
 from ..gen.query_pb2 import Query, TaskRange
 from ..gen.task_pb2 import (
     TASK_STATE_PENDING,
@@ -52,6 +53,7 @@ from ..validation import (
     MIN_LEASE_SECONDS,
     NAME,
 )
+from . import ownership
 from .connection import client_for, settings_of
 from .exchanges import FANOUT, Binding, Exchanges, exchanges_of
 from .large_messages import PARTS_LABEL, upload
@@ -63,32 +65,24 @@ if TYPE_CHECKING:
     from .receiver import Receiver
 
 OPTIONS = ("control_queue", "global_keyprefix", "lease", "priority_order")
-#: Options of the Redis transport that would change behaviour, with what replaces them.
-REDIS_OPTIONS = {
-    "ack_emulation": "unacknowledged messages are always redelivered",
-    "queue_order_strategy": "use task priorities, or separate workers",
-    "socket_connect_timeout": "set the option timeout",
-    "socket_timeout": "set the option timeout",
-    "visibility_timeout": "a worker keeps a task until it is lost; see the option lease",
-}
 #: Marks the message of an application without `global_keyprefix`. Earlier releases ignored that
 #: option, so their messages can belong to any application.
 UNPREFIXED = "taskmesh.unprefixed"
 #: A call carries 16 MiB, whatever `limits.bodyBytes` is.
 MAX_INLINE_BYTES = 16_700_000
-MAX_CACHED_PERMISSIONS = 10_000
+MAX_CACHED_QUEUES = 10_000
 #: Keeps messages and the mesh's other tasks apart, although they can share a queue and a name.
 LABEL = "celery"
 #: The metadata key by which the mesh recognizes a delayed task as a retry.
 RETRIES = "taskmesh.retries"
-#: The metadata key by which a purge finds the application's own tasks in a shared queue.
-PREFIX = "celery.prefix"
 #: With a Celery ID, the key of the variable that links to its delayed task.
 DELAYED = "kombu:eta:"
 #: Celery names the reply queues of `rpc://` with name-based UUIDs.
 REPLY_QUEUE = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[35][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
 #: The event loop gets a turn after this long, because the solo pool runs tasks during delivery.
 DISPATCH_SECONDS = 0.005
+#: Such a queue is named after its worker, and must leave nothing behind.
+WORKER_DIRECT_SUFFIX = ".dq2"
 HEARTBEAT_KEY = "worker.heartbeat"
 #: Celery considers a worker lost if a heartbeat is a whole interval late.
 HEARTBEAT_WAIT_SHARE = 1 / 3
@@ -117,6 +111,8 @@ class CeleryWorker:
 celery_worker = CeleryWorker()
 #: Whether a client's token covers a queue.
 _permissions: dict[tuple[Client, str], bool] = {}
+#: The queues that belong to an application of this process.
+_claims: set[tuple[Client, str, ownership.Identity]] = set()
 
 
 def mesh_name(name: str) -> str:
@@ -147,8 +143,6 @@ class Channel(virtual.Channel):
         self._started_receiver: Receiver | None = None
         #: The queues that it reads only for the messages of earlier releases.
         self._inherited: set[str] = set()
-        #: The queues that the token covers only without the prefix, with the names that it lacks.
-        self._shared: dict[str, str] = {}
         #: The latest notices that nothing waits for, by whether they are heartbeats.
         self._last_notices: dict[bool, Future[Any]] = {}
         self._publish_store: DeadlineStore | None = None
@@ -168,13 +162,18 @@ class Channel(virtual.Channel):
 
     def _name_of(self, queue: str) -> str:
         """The queue's name in the mesh."""
-        name, bare = mesh_name(self._transport.key_prefix + queue), mesh_name(queue)
-        if name == bare or self._may_use(name) or not self._may_use(bare):
-            return name
-        # The token dates from a release that ignored the prefix.
-        warn_once(f"{bare} is used without global_keyprefix: add the queue {name} to the token")
-        self._shared[bare] = name
-        return bare
+        return mesh_name(self._transport.key_prefix + queue)
+
+    def claim(self, queue: str, app: Any, task_name: str | None = None) -> None:
+        """:raises RefusedError: if the queue belongs to another Celery application"""
+        if app is None or self._transport.has_key_prefix or queue.endswith(WORKER_DIRECT_SUFFIX):
+            return
+        name, identity = self._name_of(queue), ownership.identity_of(app, task_name)
+        if (key := (self._app, name, identity)) not in _claims:
+            ownership.claim(self._store, name, identity)
+            if len(_claims) >= MAX_CACHED_QUEUES:
+                _claims.clear()
+            _claims.add(key)
 
     def _sources_of(self, queue: str) -> list[str]:
         """Includes the queue in which earlier releases stored its messages."""
@@ -187,8 +186,7 @@ class Channel(virtual.Channel):
         return [bare, name]
 
     def _is_foreign(self, task: HeldTask | Task) -> bool:
-        is_bare = task.queue in self._inherited or task.queue in self._shared
-        return is_bare and f'"{UNPREFIXED}":' in task.data
+        return task.queue in self._inherited and f'"{UNPREFIXED}":' in task.data
 
     @property
     def _labels(self) -> list[str]:
@@ -201,7 +199,7 @@ class Channel(virtual.Channel):
 
     def _may_use(self, name: str) -> bool:
         if (key := (self._app, name)) not in _permissions:
-            if len(_permissions) >= MAX_CACHED_PERMISSIONS:
+            if len(_permissions) >= MAX_CACHED_QUEUES:
                 _permissions.clear()
             try:
                 self._count(name)
@@ -265,13 +263,7 @@ class Channel(virtual.Channel):
                 self.queue_unbind(queue, exchange, key)
 
     def get_table(self, exchange: str) -> list[Binding]:
-        try:
-            return self._exchanges.bindings(self._store, exchange)
-        except RefusedError as error:
-            own = [binding for name, binding in self._transport.bindings if name == exchange]
-            if error.code != "forbidden" or not own:
-                raise
-            return own
+        return self._exchanges.bindings(self._store, exchange)
 
     def count_pending(self, queue: str) -> int:
         return self._count(self._name_of(queue))
@@ -297,17 +289,25 @@ class Channel(virtual.Channel):
                 raise
             return 0
 
-    def _purge(self, queue: str) -> int:
+    def queue_purge(self, queue: str, **kwargs: Any) -> int:
+        """On Redis, workers hold the tasks with an ETA, so those survive while a worker runs."""
+        if queue in self._exchanges.local:
+            return self._purge(queue)
+        self.claim(queue, _tls.current_app)
+        name, connection = self._name_of(queue), self._app.connection
+        listed = connection.read(lambda node: node.cluster.ListWorkers, ListWorkersRequest())
+        active = [one for one in connection.run(listed).workers if one.state == WORKER_STATE_ACTIVE]
+        return self._purge(queue, any(name in one.queues and LABEL in one.labels for one in active))
+
+    def _purge(self, queue: str, keeps_delayed: bool = False) -> int:
         if local := self._exchanges.local.get(queue):
             count = len(local.messages)
             local.messages.clear()
             return count
-        from ..client.search import Selection, change_tasks
+        from ..client.search import change_tasks
 
-        name = self._name_of(queue)
-        waiting = Selection(queue=name, status=["pending", "scheduled"])
-        if name in self._shared:
-            waiting["text"] = self._transport.prefix_label
+        statuses = ["pending"] if keeps_delayed else ["pending", "scheduled"]
+        waiting = {"queue": self._name_of(queue), "status": statuses}
         connection = self._app.connection
         return connection.background.run(
             change_tasks(connection, "cancel", waiting, False, label=LABEL)
@@ -371,6 +371,8 @@ class Channel(virtual.Channel):
     def _submit(self, queues: Sequence[str], message: Any) -> None:
         if not self._transport.key_prefix:
             message[UNPREFIXED] = True
+        for queue in queues:
+            self.claim(queue, ownership.publisher.get(), str(message["headers"].get("task")))
         names, task_ids = [self._name_of(queue) for queue in queues], task_ids_of(message)
         headers = message["headers"]
         for key in headers.keys() & ("argsrepr", "kwargsrepr"):
@@ -391,9 +393,6 @@ class Channel(virtual.Channel):
             task.queue, task.data, task.max_attempts, task.timeout_ms = queue, data, 1, 0
             task.id, task.priority = task_ids[queue], self._priority_of(message)
             task.requires.append(LABEL)
-            if queue in self._shared:
-                task.requires.append(self._transport.prefix_label)
-                task.metadata[PREFIX] = self._transport.prefix_label
             if headers.get("retries"):
                 task.metadata[RETRIES] = str(headers["retries"])
             if (delay_ms := (eta_ms := _eta_ms(headers)) - now_ms()) > 0:
@@ -439,6 +438,8 @@ class Channel(virtual.Channel):
         if local := self._exchanges.local.get(queue):
             local.wake = self._transport.wake
         else:
+            if (worker := celery_worker.controller) and queue in worker.app.amqp.queues:
+                self.claim(queue, worker.app)
             self.receiver.add_queue(queue)
         self._transport.wake()
 
@@ -549,7 +550,9 @@ class Transport(virtual.Transport):
             raise invalid("broker_use_ssl", "is not supported: set the transport option tls")
         control_queue = mesh_name(str(settings.get("control_queue", "celery")))
         self.key_prefix: str = bytes_to_str(settings.get("global_keyprefix") or "")
-        #: Keeps the messages in a shared queue from workers that have another prefix.
+        #: An empty prefix counts, because it says that the processes are one application.
+        self.has_key_prefix = settings.get("global_keyprefix") is not None
+        #: Required by the messages that earlier releases stored in a queue without the prefix.
         self.prefix_label = f"celery-{hashlib.sha256(self.key_prefix.encode()).hexdigest()[:16]}"
         #: Queues without the prefix that another application has turned out to use.
         self.foreign_queues: set[str] = set()
@@ -560,8 +563,9 @@ class Transport(virtual.Transport):
         # kombu would retry the first connection of a publisher for 6 s, whatever its retry policy.
         if not celery_worker.pid and "connect_retries_timeout" not in settings:
             client.transport_options = {"max_retries": 0, **client.transport_options}
-        for name in REDIS_OPTIONS.keys() & settings.keys():
-            warn_once(f"the transport option {name} has no effect: {REDIS_OPTIONS[name]}")
+        if celery_worker.pid and settings.get("queue_order_strategy") in ("priority", "sorted"):
+            remedy = "remove it, and use task priorities, queue weights or separate workers"
+            raise invalid("queue_order_strategy", f"is not supported: {remedy}")
         with converting("priority_steps", steps := settings.get("priority_steps"), "integers"):
             self.priority_steps = [int(step) for step in steps or range(10)]
         with converting("lease", lease := settings.get("lease"), "0.1 to 3600 seconds"):

@@ -98,6 +98,11 @@ class Consumer:
     def is_closed(self) -> bool:
         return self._served.done()
 
+    @property
+    def is_resting(self) -> bool:
+        """Whether it is an idle member of a large fleet."""
+        return self._worker._is_resting
+
     def set_limit(self, limit: int) -> None:
         self._worker.set_concurrency(min(limit, MAX_CONCURRENCY))
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import functools
 import importlib
-import logging
 import signal
 import sys
 from collections.abc import Callable
@@ -16,11 +15,10 @@ from typing import Any
 from celery.contrib import migrate as library
 from kombu.exceptions import OperationalError
 
-from ...errors import TaskmeshError
+from ...errors import RefusedError, TaskmeshError
 from ..transport import Transport
 
-logger = logging.getLogger("taskmesh")
-
+INCOMPLETE = "messages remain in the source:"
 #: Other arguments of `migrate_tasks` customize Celery's implementation, so they select it.
 ARGUMENTS = {"app", "queues", "tasks", "limit", "timeout", "forever", "ack_messages", "callback"}
 
@@ -58,8 +56,8 @@ def _run_in_program(source: Any, dest: Any, **options: Any) -> Any:
     from .migration import Migration
 
     migration = Migration(source, dest, **options)
-    for leftover in migration.run():
-        logger.warning("the source of the migration is not empty: %s", leftover)
+    if leftovers := migration.run():
+        raise RefusedError("incomplete", "\n  ".join([INCOMPLETE, *leftovers]))
     return migration.state
 
 
@@ -88,4 +86,4 @@ def _run_as_command(source: Any, dest: Any, **options: Any) -> None:
         kept = "The source keeps them; --ack-messages moves them instead."
         click.echo(f"Copied {count} messages from {queues}. {kept}", err=True)
     if leftovers:
-        raise click.ClickException("\n  ".join(["messages remain in the source:", *leftovers]))
+        raise click.ClickException("\n  ".join([INCOMPLETE, *leftovers]))

@@ -15,9 +15,6 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any
 
-from kombu.transport import virtual
-from kombu.utils.json import loads
-
 from ...errors import RefusedError, require_readable
 from ...gen import transaction_pb2 as pb
 from ...gen.query_pb2 import FoundTask, Query, TaskRange
@@ -29,7 +26,7 @@ from ...gen.task_pb2 import (
     Task,
 )
 from ...transport.green_threads import wait_for
-from ..large_messages import PARTS, download
+from ..large_messages import stored_message
 from ..transport import Channel
 from .source import Offer, Source
 
@@ -145,14 +142,8 @@ class MeshSource(Source):
         """Returns None if the task has no complete message."""
         require_readable(task, f"task {task.id}")
         self._obstacles.pop(task.id, None)
-        try:
-            payload = loads(task.data)
-            if PARTS in payload:
-                payload = loads(download(self._app.store, task, payload[PARTS]) or "")
-            message = virtual.Message(payload, self._channel)
-        except (AttributeError, KeyError, TypeError, ValueError):
+        if (message := stored_message(self._channel, task)) is None:
             self._obstacles[task.id] = UNREADABLE
-            return None
         return message
 
     def _park(self, found: FoundTask) -> bool:
