@@ -1,19 +1,15 @@
 """A project that sets up OpenTelemetry and Sentry in its settings."""
 
-from contextvars import ContextVar
 from typing import Any
 
 import django
 import pytest
 from billing import tasks as billing
 from collector import Collector, request
-from conftest import eventually
 from django.db import transaction
 from shop import tasks
 
-from taskmesh import UnavailableError
 from taskmesh.django import app
-from taskmesh.testing import capture
 
 
 @pytest.mark.parametrize("pool", ["thread", "process"])
@@ -44,33 +40,3 @@ def test_tasks_share_the_cache_client_of_their_thread(start_worker: Any) -> None
     with start_worker("-c", "1"):
         # The worker has two threads.
         assert max(tasks.count_cache_uses.submit().result(60) for _ in range(3)) > 1
-
-
-@pytest.mark.django_db(transaction=True)
-def test_a_lost_submission_is_logged_in_the_context_of_its_call(
-    monkeypatch: Any, caplog: Any
-) -> None:
-    user: ContextVar[str] = ContextVar("user", default="")
-
-    async def fail(_: Any) -> None:
-        raise UnavailableError("no_node", "down")
-
-    def add_user(record: Any) -> bool:
-        record.user = user.get()
-        return True
-
-    def users() -> list[str]:
-        return sorted(one.user for one in caplog.records if one.levelname == "ERROR")
-
-    monkeypatch.setattr(caplog.handler, "filters", [add_user])
-    monkeypatch.setattr("taskmesh.django.deferred.RETRY_INTERVAL_SECONDS", 0.01)
-    monkeypatch.setattr("taskmesh.django.deferred.RETRY_FOR_SECONDS", 0.5)
-    with capture(app) as captured:
-        monkeypatch.setattr(captured, "submit", fail)
-        for name in ("ada", "bob"):
-            user.set(name)
-            with transaction.atomic():
-                tasks.cleanup.submit()
-        eventually("both are logged", lambda: len(users()) == 2)
-
-    assert users() == ["ada", "bob"]

@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Any, TypeVar
 from urllib.parse import SplitResult, unquote, urlsplit
 
-from ..errors import RefusedError, invalid
+from ..errors import invalid
 from ..redaction import redact
 from .forks import close_on_fork
 from .host_addresses import addresses_of
