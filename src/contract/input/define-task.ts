@@ -47,6 +47,8 @@ export interface SubmissionDefaults {
   readonly maxDataBytes: number;
   /** Replaces it in a transaction, and for a request with `largeData`. Default: the same. */
   readonly maxLargeDataBytes?: () => number;
+  /** The scope of a submission's keys if it names none. Default: the mesh. */
+  readonly keyScope?: (request: SubmitTaskRequest) => KeyScope;
 }
 
 export function maxLargeDataBytesOf(defaults: SubmissionDefaults): number {
@@ -129,7 +131,7 @@ export function defineTask(
     concurrencyKey: checkedConcurrencyKey(request.concurrencyKey),
     debounce,
     retention: checkedRetention(request.retention),
-    keyScope: checkedKeyScope(request.keyScope),
+    keyScope: checkedKeyScope(request, defaults),
     edited: undefined,
     queueRetention: undefined,
     countedByQueue: undefined,
@@ -137,6 +139,16 @@ export function defineTask(
     metadata: checkedMetadata(request.metadata),
     payloadHidden: undefined,
   } satisfies Complete<TaskDefinition>;
+}
+
+/**
+ * Validates a submission away from the leader, which has its own defaults and can have a lower size limit.
+ * @throws QueueError "invalid_field"
+ */
+export function checkSubmission(request: SubmitTaskRequest): void {
+  const backoff = { type: BackoffType.FIXED, delayMs: 1, maxMs: 1, jitter: 0 };
+  const defaults = { maxAttempts: 1, backoff, maxDataBytes: Infinity };
+  defineTask(request, request.id || "0".repeat(26), Date.now(), defaults);
 }
 
 /**
@@ -209,8 +221,10 @@ function checkDuration(field: string, ms: number): void {
 }
 
 /** Returns undefined for mesh scope. */
-function checkedKeyScope(scope: KeyScope = KeyScope.MESH): KeyScope | undefined {
-  if (scope === KeyScope.MESH || scope === KeyScope.UNSPECIFIED) return undefined;
+function checkedKeyScope(request: SubmitTaskRequest, defaults: SubmissionDefaults): KeyScope | undefined {
+  const hasKey = request.uniqueKey !== "" || request.idempotencyKey !== "";
+  const scope = request.keyScope || (hasKey ? defaults.keyScope?.(request) : undefined);
+  if (scope === undefined || scope === KeyScope.MESH) return undefined;
   const isKnown = scope === KeyScope.QUEUE || scope === KeyScope.TYPE;
   requireThat(isKnown, "keyScope", `${scope} is not a valid mesh.v1.KeyScope`);
   return scope;

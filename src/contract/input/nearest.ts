@@ -14,3 +14,17 @@ export function nearest(name: string, candidates: Iterable<string>): string | un
   }
   return best?.candidate;
 }
+
+/** The error text that follows the name of an unknown option. */
+export function unknownOptionRule(name: string, valid: readonly string[]): string {
+  const intended =
+    nearest(name, valid) ?? valid.find((one) => one.toLowerCase().includes(name.toLowerCase()));
+  const suggestion = intended === undefined ? "" : ` did you mean ${intended}?`;
+  return `is not a valid option;${suggestion} valid options: ${valid.join(", ")}`;
+}
+
+/** @throws TypeError */
+export function rejectUnknownOptions(caller: string, options: object, valid: readonly string[]): void {
+  const name = Object.keys(options).find((one) => !valid.includes(one));
+  if (name !== undefined) throw new TypeError(`${caller}: ${name} ${unknownOptionRule(name, valid)}`);
+}

@@ -50,7 +50,7 @@ export function failedRuns(runs: readonly ScheduleRun[] = []): ScheduleRun[] {
 
 export const SCHEDULE = table<
   Schedule & ScheduleState,
-  "schedule" | "unresolved" | "originMs" | "towardLimit" | "recent"
+  "schedule" | "ownOptions" | "unresolved" | "originMs" | "towardLimit" | "recent"
 >()({
   name: text.example("nightly"),
   cron: textOrNull.describe("Null if `everyMs` is set.").example("30 2 * * *"),

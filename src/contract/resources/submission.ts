@@ -37,7 +37,7 @@ export interface TaskOptions {
   readonly queue?: string | undefined;
   /** 9 runs first. `high` is 8, `normal` is 5 (the default) and `low` is 2. */
   readonly priority?: "high" | "normal" | "low" | number | undefined;
-  /** Defaults to the mesh's `retries.maxAttempts` setting (3). */
+  /** Defaults to the mesh's `retries.maxAttempts` setting. */
   readonly maxAttempts?: number | undefined;
   /** Delay between attempts. Defaults to the mesh's settings. An omitted `type` is exponential. */
   readonly backoff?: (Pick<Backoff, "delayMs"> & Partial<Backoff>) | undefined;
@@ -49,7 +49,7 @@ export interface TaskOptions {
   readonly deadlineMs?: number | undefined;
   /** If an unfinished task has this key, it is returned instead of creating a new one. */
   readonly uniqueKey?: string | undefined;
-  /** Which tasks share `uniqueKey` and `idempotencyKey`. Default `mesh`. */
+  /** Which tasks share `uniqueKey` and `idempotencyKey`. Default `type`. */
   readonly keyScope?: keyof typeof KEY_SCOPES | undefined;
   readonly retention?: Retention | undefined;
   /** A tenant or account. Keys in a queue take turns, and its `perKey` limits apply to each. */

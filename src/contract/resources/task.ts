@@ -215,10 +215,13 @@ const RETENTION = table<TaskRetention>()({
   .describe("Present if the task was submitted with one.")
   .optional();
 
-const KEY_SCOPE = literal("queue", "type")
-  .describe("Absent if its keys are shared by the whole mesh.")
-  .via<KeyScope>((scope) => (scope === KeyScope.QUEUE ? "queue" : "type"))
-  .optional();
+const KEY_SCOPE = literal("type", "queue", "mesh")
+  .describe("Which tasks share its unique or idempotency key.")
+  .optional()
+  .from(({ keyScope, uniqueKey, idempotencyKey }: Pick<Task, "keyScope" | "uniqueKey" | "idempotencyKey">) => {
+    if (keyScope !== undefined) return keyScope === KeyScope.QUEUE ? "queue" : "type";
+    return uniqueKey === "" && idempotencyKey === "" ? undefined : "mesh";
+  });
 
 /** Why a task is scheduled. */
 export const WAIT_REASONS = [

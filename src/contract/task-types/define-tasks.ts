@@ -3,7 +3,7 @@
 import type { AsJson } from "./as-json.js";
 import type { InputOf, OutputOf, StandardSchema } from "./standard-schema.js";
 import type { TaskOptions } from "../resources/submission.js";
-import { warnAboutUnknownOptions } from "./warnings.js";
+import { rejectUnknownOptions } from "../input/nearest.js";
 
 /**
  * A task type. With schemas, the sender provides their input and the receiver gets their output.
@@ -56,7 +56,7 @@ export function task<const Schemas extends TaskSchemas & TaskOptions>(
   definition: Schemas,
 ): InferTaskType<Schemas>;
 export function task(definition: TaskSchemas & TaskOptions = {}): TaskType {
-  warnAboutUnknownOptions("task()", definition, ["data", "result", ...DEFAULTABLE_OPTIONS]);
+  rejectUnknownOptions("task()", definition, ["data", "result", ...DEFAULTABLE_OPTIONS]);
   const defaults = Object.entries(definition).filter(([name]) =>
     DEFAULTABLE_OPTIONS.includes(name),
   );
@@ -81,6 +81,11 @@ export function withDefaults<Options>(type: TaskType | undefined, options: Optio
 
 /** The task types of an application, to be shared by its clients and its workers. */
 export function defineTasks<const Types extends TaskTypes>(types: Types): Types {
+  for (const [name, type] of Object.entries(types)) {
+    const option = DEFAULTABLE_OPTIONS.find((one) => one in type && type.defaults === undefined);
+    if (option !== undefined)
+      throw new TypeError(`defineTasks(): wrap the options of "${name}" in task(), or ${option} has no effect`);
+  }
   return types;
 }
 

@@ -12,20 +12,6 @@ function warnOnce(code: string, message: string): void {
   process.emitWarning(message, { type: "TaskmeshWarning", code });
 }
 
-export function warnAboutUnknownOptions(
-  caller: string,
-  options: object,
-  valid: readonly string[],
-): void {
-  for (const name of Object.keys(options)) {
-    if (valid.includes(name)) continue;
-    warnOnce(
-      "TASKMESH_UNKNOWN_OPTION",
-      `${caller} ignores the unknown option "${name}"; valid options: ${valid.join(", ")}`,
-    );
-  }
-}
-
 export function warnAboutChangedChild(childType: string): void {
   warnOnce(
     "TASKMESH_CHILD_CHANGED",
@@ -43,8 +29,4 @@ export function warnAboutMinifiedError(name: string): void {
     "TASKMESH_MINIFIED_ERROR",
     `registerErrors received a class named "${name}", which looks minified. The next build may give that name to another class. Use literal names, as in registerErrors({ CardDeclined }).`,
   );
-}
-
-export function warnAboutKeyConflict(message: string): void {
-  warnOnce("TASKMESH_KEY_CONFLICT", message);
 }

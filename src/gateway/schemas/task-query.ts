@@ -68,7 +68,7 @@ const filterFields = {
   uniqueKey: key.describe("Find the tasks that have this unique key, finished or not.").optional(),
   debounceKey: key.describe("Find the tasks that have this debounce key.").optional(),
   idempotencyKey: key
-    .describe("Find the task that this key returns. A scoped key also needs its `queue` or `type`.")
+    .describe("Find the task that this key returns. A key that is scoped to its queue also needs `queue`.")
     .optional(),
   parent: plainText(64).describe("Filter by the ID of the parent task.").optional(),
   from: pastTime

@@ -1,5 +1,5 @@
 // The response to a submission, and the request headers that contribute to it.
-import { differences, keyConflictWarning } from "../../contract/resources/duplicates.js";
+import { differences } from "../../contract/resources/duplicates.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { unclosedTaskJson } from "../../contract/resources/task.js";
@@ -21,10 +21,8 @@ export function submittedJson(
 ): string {
   const task = requirePresent(returnedTask);
   const differs = created ? [] : differences(task, request);
-  const warning = created ? undefined : keyConflictWarning(task, request);
   const differsJson = differs.length === 0 ? "" : `,"differs":${JSON.stringify(differs)}`;
-  const warningsJson = warning === undefined ? "" : `,"warnings":${JSON.stringify([warning])}`;
-  return `${unclosedTaskJson(task)},"durability":{"level":"quorum","index":${index}}${differsJson}${warningsJson}}`;
+  return `${unclosedTaskJson(task)},"durability":{"level":"quorum","index":${index}}${differsJson}}`;
 }
 
 // Reads the request headers that contribute to a submission.

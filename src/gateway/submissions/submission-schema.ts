@@ -101,7 +101,7 @@ export const taskTemplate = z.strictObject({
     .nullish(),
   keyScope: z
     .enum(["mesh", "queue", "type"])
-    .describe("Which tasks share `uniqueKey` and `idempotencyKey`. Default `mesh`.")
+    .describe("Which tasks share `uniqueKey` and `idempotencyKey`. Default `type`.")
     .nullish(),
   retention: retention.describe("Overrides the age limits of the queue and the mesh.").nullish(),
   concurrencyKey: plainText(MAX.keyLength)

@@ -23,6 +23,7 @@ import { OperationReader } from "../../queue/redis/operation-reader.js";
 import { QueueReader } from "../../queue/redis/queue-reader.js";
 import { TaskReader } from "../../queue/redis/reader.js";
 import { RedisRestorer } from "../../queue/redis/restorer.js";
+import type { TypeTable } from "../../queue/state/type-table.js";
 import { ReadPacer } from "../../queue/redis/read-pacer.js";
 import { QueryReader } from "../../queue/redis/query-reader.js";
 import { VariableReader } from "../../queue/redis/variable-reader.js";
@@ -64,6 +65,8 @@ export interface NodeRedisOptions {
 }
 
 export class NodeRedis {
+  /** Set it once the state machine exists. */
+  types: Pick<TypeTable, "names"> | undefined;
   readonly reader: TaskReader;
   /** Shares the connection of `reader`. */
   readonly operations: OperationReader;
@@ -111,7 +114,8 @@ export class NodeRedis {
       describeDenial(await checkChannelAccess(redis, keys.appliedChannel)),
     );
     this.#subscriber.followShardOf(this.#reader);
-    const readerOptions = { redis: this.#reader.client, keys, keyring, pacer: new ReadPacer() };
+    const knownTypes = (): string[] => this.types?.names() ?? [];
+    const readerOptions = { redis: this.#reader.client, keys, keyring, knownTypes, pacer: new ReadPacer() };
     this.reader = new TaskReader(readerOptions);
     this.operations = new OperationReader(readerOptions);
     this.queues = new QueueReader(readerOptions);

@@ -242,6 +242,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
       fallback,
       onlyLabel: hello.onlyLabel,
       hasOwnSpans: hello.hasOwnSpans,
+      defaults: hello.defaults,
       stalls: 0,
       longestStallMs: 0,
       heldTypes: stuck === "" ? [] : types,

@@ -4,6 +4,8 @@ import type { Line } from "../pending/line.js";
 import {
   type Candidate,
   canRunTask,
+  isForeign,
+  type QueuedRequirements,
   type BalancerPolicy,
   type TaskRequirements,
   type SlotOffer,
@@ -21,6 +23,7 @@ interface CandidateGroup {
 class OfferPool {
   readonly #offers: readonly SlotOffer[];
   readonly #policy: BalancerPolicy;
+  readonly #queue: string;
   /** Groups that require no labels, by type. */
   readonly #byType = new Map<string, CandidateGroup>();
   /** Groups that require labels, by type and labels. Many lines of ready tasks may share one group. */
@@ -28,10 +31,14 @@ class OfferPool {
   /** A cache of `#byRequirements`, keyed by array identity. Each line passes the same array every time. */
   readonly #byLabelArray = new Map<Line["requires"], CandidateGroup>();
 
-  /** @param offers each with a free slot */
-  constructor(offers: readonly SlotOffer[], policy: BalancerPolicy) {
+  /**
+   * @param offers each with a free slot
+   * @param queue omit it if the pool is for all queues
+   */
+  constructor(offers: readonly SlotOffer[], policy: BalancerPolicy, queue = "") {
     this.#offers = offers;
     this.#policy = policy;
+    this.#queue = queue;
   }
 
   /** Whether a node with a free slot can run such a task. */
@@ -69,7 +76,7 @@ class OfferPool {
   }
 
   #createGroup({ type, requires }: TaskRequirements): CandidateGroup {
-    const offers = this.#offers.filter(({ worker }) => canRunTask(worker, type, requires));
+    const offers = this.#offers.filter(({ worker }) => canRunTask(worker, type, requires) && !isForeign(worker, type, this.#queue));
     return { type, offers, selection: undefined };
   }
 }
@@ -80,11 +87,6 @@ function hasFreeSlot({ offers }: CandidateGroup): boolean {
 }
 
 // Workers may serve only some queues, so a turn's free slots are also grouped by queue.
-
-/** The requirements of a task, together with its queue. */
-export interface QueuedRequirements extends TaskRequirements {
-  readonly queue: string;
-}
 
 export class QueueOfferPools {
   readonly #offers: readonly SlotOffer[];
@@ -98,7 +100,7 @@ export class QueueOfferPools {
   constructor(offers: readonly SlotOffer[], policy: BalancerPolicy) {
     this.#offers = offers;
     this.#policy = policy;
-    const isShared = offers.every(({ worker }) => worker.hello.queues.length === 0);
+    const isShared = offers.every(({ worker }) => worker.hello.queues.length === 0 && worker.foreignQueues === undefined);
     if (isShared) this.#shared = new OfferPool(offers, policy);
     for (const { freeSlots } of offers) this.#freeSlots += freeSlots;
   }
@@ -132,7 +134,7 @@ export class QueueOfferPools {
     let offers = this.#byQueue.get(queue);
     if (offers === undefined) {
       const serving = this.#offers.filter(({ worker }) => servesQueue(worker, queue));
-      offers = new OfferPool(serving, this.#policy);
+      offers = new OfferPool(serving, this.#policy, queue);
       this.#byQueue.set(queue, offers);
     }
     return offers;

@@ -25,6 +25,11 @@ export interface TaskRequirements {
   readonly requires: readonly string[];
 }
 
+/** The requirements of a task, together with its queue. */
+export interface QueuedRequirements extends TaskRequirements {
+  readonly queue: string;
+}
+
 /** Chooses nodes for tasks with the same requirements, during one turn. Loads only grow while it is in use. */
 export interface Selection {
   /**
@@ -60,6 +65,8 @@ export interface Candidate {
   readonly hello: CandidateHello;
   /** For a worker with a fallback handler: whether it takes a type that it does not list. */
   readonly isFallbackFor?: ((type: string) => boolean) | undefined;
+  /** By type, the queues whose tasks belong to another application. */
+  readonly foreignQueues?: ReadonlyMap<string, readonly string[]> | undefined;
   /** Running tasks, including uncommitted assignments. */
   readonly running: number;
   /** Service time per type, relative to the other nodes. */
@@ -69,6 +76,15 @@ export interface Candidate {
 /** Whether a worker serves the queue. Nodes serve all queues. */
 export function servesQueue({ hello }: Pick<Candidate, "hello">, queue: string): boolean {
   return hello.queues.length === 0 || hello.queues.includes(queue);
+}
+
+/** Whether another application has declared the type in this queue. */
+export function isForeign(
+  { foreignQueues }: Pick<Candidate, "foreignQueues">,
+  type: string,
+  queue: string,
+): boolean {
+  return foreignQueues?.get(type)?.includes(queue) === true;
 }
 
 type HandlerInfo = Pick<Candidate, "hello" | "isFallbackFor">;
@@ -97,4 +113,13 @@ export function canRunTask(
   const { hello } = worker;
   if (!hasHandler(worker, type) || isTypeOnHold(hello, type)) return false;
   return isOpenTo(hello, requires) && requires.every((label) => hello.labels.includes(label));
+}
+
+/** Like `canRunTask`, but also considers the task's queue. */
+export function isEligible(
+  worker: HandlerInfo & Pick<Candidate, "foreignQueues">,
+  { queue, type, requires }: QueuedRequirements,
+): boolean {
+  if (!servesQueue(worker, queue) || isForeign(worker, type, queue)) return false;
+  return canRunTask(worker, type, requires);
 }

@@ -17,7 +17,11 @@ import { DependencyResolver } from "./redis-pipeline/dependency-resolver.js";
 import { EntryProposer } from "./scheduler/entry-proposer.js";
 import { FlowController } from "./requests/flow-controller.js";
 import { KeyHolds } from "./scheduler/key-holds.js";
-import { KnownTypes, TypeRecorder } from "./requests/known-types.js";
+import { KeyScope } from "../../gen/mesh/v1/task.js";
+import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import { KnownTypes } from "./requests/known-types.js";
+import { TypeDeclarations } from "./requests/type-declarations.js";
+import { TypeRecorder } from "./requests/type-recorder.js";
 import type { ResolvedLeaderParts } from "./leader-parts.js";
 import { MemoryMonitor } from "./redis-pipeline/memory-monitor.js";
 import { MeteredLog } from "./scheduler/metered-log.js";
@@ -42,7 +46,7 @@ import { VariableWriter } from "./requests/variable-writer.js";
 import { Verdicts } from "./redis-pipeline/verdicts.js";
 import { WorkerDirectory } from "./scheduler/worker-directory.js";
 import { maxLargeDataBytesOf } from "../../contract/input/define-task.js";
-import { VERSION_5, VERSION_8 } from "../../contract/input/mesh-versions.js";
+import { VERSION_5, VERSION_8, VERSION_9 } from "../../contract/input/mesh-versions.js";
 
 /** Builds log entries: it batches commands, and assigns pending tasks to the workers' free slots. */
 export type Scheduler = Readonly<ReturnType<typeof createScheduler>>;
@@ -185,7 +189,7 @@ function createKnownTypes(parts: ResolvedLeaderParts, { proposer, workers }: Sch
     recorded: typeRecorder,
     acceptUnknown: settings.acceptUnknownTypes,
   });
-  return { types, typeRecorder };
+  return { types, typeRecorder, declarations: new TypeDeclarations(typeRecorder) };
 }
 
 export function createRequestHandlers(
@@ -203,7 +207,7 @@ export function createRequestHandlers(
       return atMs === undefined || progress.state.kind !== "in-sync" ? 0 : now() - atMs;
     },
   });
-  const { types, typeRecorder } = createKnownTypes(parts, scheduler);
+  const { types, typeRecorder, declarations } = createKnownTypes(parts, scheduler);
 
   const quota = new VariableQuota(reader, monotonicMs);
   const reserve = new Reserve(shared);
@@ -212,10 +216,20 @@ export function createRequestHandlers(
     admission,
     flowControl,
     types,
+    declarations,
+    onAccepted: (request: SubmitTaskRequest): void => {
+      if (typeRecorder?.recordSubmitted(request) === true)
+        scheduler.workers.retireExamples((type) => type === request.type);
+    },
     quota,
     reserve,
     defaults: {
       ...settings.defaults,
+      keyScope: (request: SubmitTaskRequest): KeyScope =>
+        // An earlier leader would not find the key.
+        version() < VERSION_9
+          ? KeyScope.MESH
+          : (parts.schedules.keyScopeOf(request) ?? KeyScope.TYPE),
       maxLargeDataBytes: (): number =>
         version() >= VERSION_8
           ? maxLargeDataBytesOf(settings.defaults)
@@ -229,6 +243,7 @@ export function createRequestHandlers(
     flowControl,
     types,
     typeRecorder,
+    declarations,
     submissions,
     operations,
     steps: new StepRecorder(handlerParts),

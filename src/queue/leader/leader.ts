@@ -6,6 +6,7 @@
 // 4. The Redis pipeline applies it to Redis, which reports the outcome (verdicts.ts).
 //
 // components.ts defines these four groups and shows what each component depends on.
+import { isDeepStrictEqual } from "node:util";
 import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import { notLeaderError } from "../../contract/errors.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
@@ -164,19 +165,31 @@ export class QueueLeader {
   attach(hello: WorkerHello): AttachedWorker {
     const { logger, monotonicMs } = this.#parts;
     const { speculativeState, proposalTrigger } = this.#scheduler;
-    const { types, typeRecorder } = this.#handlers;
+    const { types, typeRecorder, declarations } = this.#handlers;
     const { nodeId, concurrency } = hello;
     // A worker repeats its hello whenever something changes, for example when it starts to drain.
     const isNew = this.workers.get(nodeId)?.connected !== true;
+    const previous = isNew ? undefined : this.workers.get(nodeId)?.hello;
     const worker = this.workers.attach(hello, speculativeState.runningOn(nodeId), monotonicMs());
     if (isNew) logger.info({ worker: nodeId, concurrency }, "worker attached");
     this.#recordShutdown(worker);
     this.roster.track(worker);
     typeRecorder?.record(hello);
+    if (!isDeepStrictEqual(previous?.defaults, hello.defaults)) {
+      const hasLeft = previous !== undefined && declarations.detach(previous);
+      const affectsOthers = declarations.attach(hello) || hasLeft;
+      this.#divideQueues(affectsOthers ? this.workers.all() : [worker]);
+    }
     this.workers.retireExamples((type) => typeRecorder?.isExternal(type) === true);
     types.onWorkerAttached();
     proposalTrigger.request();
     return worker;
+  }
+
+  #divideQueues(workers: Iterable<AttachedWorker>): void {
+    for (const worker of workers)
+      worker.foreignQueues = this.#handlers.declarations.foreignQueuesOf(worker.hello);
+    this.#scheduler.proposalTrigger.request();
   }
 
   /**
@@ -215,11 +228,13 @@ export class QueueLeader {
   }
 
   detach(nodeId: string): void {
-    const { types, typeRecorder } = this.#handlers;
+    const { types, typeRecorder, declarations } = this.#handlers;
     const worker = this.workers.get(nodeId);
     // Record the worker's types again, because they may have been evicted while it was connected.
     if (worker !== undefined) typeRecorder?.record(worker.hello);
     this.workers.detach(nodeId);
+    if (worker !== undefined && declarations.detach(worker.hello))
+      this.#divideQueues(this.workers.all());
     types.onWorkerDetached();
   }
 

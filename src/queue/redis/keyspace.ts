@@ -12,6 +12,8 @@ export interface KeyspaceOptions {
   readonly keyring?: Keyring | undefined;
   /** Shared by the readers of one connection. */
   readonly pacer?: ReadPacer | undefined;
+  /** The types whose idempotency keys a search looks up, unless its filter names some. Default: none. */
+  readonly knownTypes?: (() => readonly string[]) | undefined;
 }
 
 /** A mesh's keys on one connection. Every reader and writer throws RedisUnavailable if Redis is unavailable. */
@@ -20,12 +22,14 @@ export class Keyspace {
   readonly keys: RedisKeys;
   readonly keyring: Keyring;
   readonly pacer: ReadPacer;
+  readonly knownTypes: () => readonly string[];
 
-  constructor({ redis, keys, keyring = EMPTY_KEYRING, pacer = new ReadPacer() }: KeyspaceOptions) {
+  constructor({ redis, keys, keyring = EMPTY_KEYRING, pacer = new ReadPacer(), knownTypes = () => [] }: KeyspaceOptions) {
     this.redis = redis;
     this.keys = keys;
     this.keyring = keyring;
     this.pacer = pacer;
+    this.knownTypes = knownTypes;
   }
 }
 

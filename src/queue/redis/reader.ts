@@ -330,6 +330,12 @@ export class TaskReader extends TaskSearch {
     return uniqueKeyOwners;
   }
 
+  /** The type of each task that exists. */
+  async typesOf(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {
+    const states = await this.getStates(ids);
+    return new Map(Array.from(states, ([id, state]) => [id, definitionOf(state).type]));
+  }
+
   /** For each submission ID, the newest task with the same unique key, finished or not. */
   async newestWithKey(tasks: readonly TaskDefinition[]): Promise<ReadonlyMap<string, string>> {
     const newest = new Map<string, string>();

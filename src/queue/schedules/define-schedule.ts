@@ -3,6 +3,7 @@ import { ulid } from "ulid";
 import { QueueError, requireThat } from "../../contract/errors.js";
 import { requirePlausibleTime } from "../../contract/input/date-time.js";
 import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
+import { defaultsOf } from "../../contract/input/type-defaults.js";
 import type { PutScheduleCommand } from "../../gen/mesh/v1/command.js";
 import { MisfirePolicy, type Schedule } from "../../gen/mesh/v1/schedule.js";
 import type { PutScheduleRequest } from "../../gen/mesh/v1/schedule_service.js";
@@ -20,10 +21,14 @@ const TIMING_FIELDS = ["cron", "timezone", "everyMs", "startAtMs", "endAtMs"] as
 export interface TaskTemplates {
   /** A task with every default resolved. @throws QueueError "invalid_field", "unknown_type" */
   define(request: SubmitTaskRequest): Promise<TaskDefinition>;
+  /** Whether every node keeps `Schedule.ownOptions`. */
+  readonly bindsDefaultsLate: boolean;
 }
 
+export type Template = Pick<Schedule, "ownOptions"> & { readonly task: TaskDefinition };
+
 export interface PutContext {
-  readonly template: TaskDefinition;
+  readonly template: Template;
   readonly current: ScheduleRecord | undefined;
   readonly nowMs: number;
   /** Default: the current owner. */
@@ -59,7 +64,6 @@ function mergeWithCurrent(
   const everyMs = request.everyMs ?? (cron === "" ? previous?.everyMs : undefined);
   requireThat(cron !== "" || everyMs !== undefined, "cron", "is missing: set cron or everyMs");
   requireThat(cron === "" || everyMs === undefined, "everyMs", "cannot be combined with cron");
-  const previousTask = clear?.taskOptions === true ? undefined : previous?.task;
   return {
     name,
     cron: cron === "" ? "" : cronToStore(cron, previous?.cron),
@@ -68,11 +72,7 @@ function mergeWithCurrent(
     startAtMs: request.startAtMs ?? (clear?.startAt === true ? undefined : previous?.startAtMs),
     endAtMs: request.endAtMs ?? (clear?.endAt === true ? undefined : previous?.endAtMs),
     limit: request.limit ?? (clear?.limit === true ? undefined : previous?.limit),
-    task: {
-      ...template,
-      retention: template.retention ?? previousTask?.retention,
-      keyScope: request.task?.keyScope === undefined ? previousTask?.keyScope : template.keyScope,
-    },
+    ...template,
     paused: request.paused || (request.resume !== true && current?.pausedByOperator === true),
     misfire: request.misfire === MisfirePolicy.SKIP ? MisfirePolicy.SKIP : MisfirePolicy.ONCE,
     owner: owner ?? previous?.owner,
@@ -123,7 +123,7 @@ function originOf(
 export async function defineTemplate(
   request: SubmitTaskRequest | undefined,
   templates: TaskTemplates,
-): Promise<TaskDefinition> {
+): Promise<Template> {
   if (request === undefined) {
     throw new QueueError("invalid_field", "task is required", { field: "task" });
   }
@@ -155,7 +155,12 @@ export async function defineTemplate(
   );
   try {
     const definition = await templates.define({ ...request, id: ulid() });
-    return { ...definition, id: "", createdAtMs: 0, runAtMs: 0 };
+    // Metadata may be encrypted, and the scope of a key must not change between occurrences.
+    const own = defaultsOf({ ...request, metadata: {}, uniqueKey: "" });
+    return {
+      task: { ...definition, id: "", createdAtMs: 0, runAtMs: 0 },
+      ownOptions: templates.bindsDefaultsLate ? own : undefined,
+    };
   } catch (error) {
     if (!(error instanceof QueueError) || error.field === undefined) throw error;
     throw new QueueError(error.code, error.message, { field: `task.${error.field}`, cause: error });

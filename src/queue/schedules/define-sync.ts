@@ -9,9 +9,8 @@ import {
   type PutScheduleRequest,
   SyncSchedulesRequest,
 } from "../../gen/mesh/v1/schedule_service.js";
-import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
-import { definePut, defineTemplate, type TaskTemplates } from "./define-schedule.js";
+import { definePut, defineTemplate, type TaskTemplates, type Template } from "./define-schedule.js";
 
 /** Evaluating many cron expressions without a break would delay the leader's heartbeats. */
 const SLICE_MS = 5;
@@ -19,7 +18,7 @@ const CLEAR_ALL = { startAt: true, endAt: true, limit: true, taskOptions: true }
 
 export interface DeclaredSchedule {
   readonly put: PutScheduleRequest;
-  readonly template: TaskDefinition;
+  readonly template: Template;
 }
 
 export interface SyncContext {

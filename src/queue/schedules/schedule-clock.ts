@@ -2,7 +2,7 @@
 // one log entry, so a later leader cannot submit the task again.
 import { ulid } from "ulid";
 import type { FireScheduleCommand } from "../../gen/mesh/v1/command.js";
-import { MisfirePolicy } from "../../gen/mesh/v1/schedule.js";
+import { MisfirePolicy, type Schedule } from "../../gen/mesh/v1/schedule.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { timerDelayMs } from "../log-time/clocks.js";
 import type { ScheduleRecord, ScheduleTable } from "../state/schedule-table.js";
@@ -26,6 +26,7 @@ export interface ScheduleClockParts {
   readonly table: ScheduleTable;
   /** Milliseconds since the epoch. Never decreases. */
   readonly now: () => number;
+  readonly taskOf: (schedule: Schedule) => TaskDefinition | undefined;
   /** Proposes the occurrences in order, each within one entry. */
   readonly fire: (fires: readonly Fire[]) => void;
   /** Number of occurrences passed to `fire` that are not in an entry yet. */
@@ -105,7 +106,7 @@ export class ScheduleClock {
     for (const due of this.#due.values()) {
       if (this.#isBlocked(due, nowMs)) continue;
       while (due.atMs <= nowMs && fires.length < Math.min(capacity, MAX_FIRES_PER_TURN)) {
-        const { fire, nextAtMs } = planOccurrence(due, nowMs);
+        const { fire, nextAtMs } = planOccurrence(due, this.#parts.taskOf(due.record.schedule), nowMs);
         if (fire !== undefined) {
           fires.push(fire);
           due.remaining -= 1;
@@ -140,10 +141,11 @@ export class ScheduleClock {
 /** Decides whether the occurrence at `atMs` fires, and computes the next one. */
 function planOccurrence(
   { record, atMs, remaining }: DueSchedule,
+  template: TaskDefinition | undefined,
   nowMs: number,
 ): { readonly fire: Fire | undefined; readonly nextAtMs: number | undefined } {
   const { schedule, revision } = record;
-  const { name, task: template, misfire } = schedule;
+  const { name, misfire } = schedule;
   const graceFromMs = nowMs - MISFIRE_GRACE_MS;
   const isMisfire = atMs < graceFromMs;
   // All occurrences missed before the last minute are coalesced into one.

@@ -44,6 +44,7 @@ export interface ScheduleProposer {
 }
 
 export interface ScheduleSubmissions extends TaskTemplates {
+  currentTaskOf(schedule: Schedule): TaskDefinition | undefined;
   submitDefined(definition: TaskDefinition): Promise<SubmitTaskResult>;
 }
 
@@ -67,9 +68,10 @@ export class Schedules {
 
   constructor(parts: SchedulesParts) {
     this.#parts = parts;
-    const { table, now, proposer, traceOf } = parts;
+    const { table, now, proposer, templates, traceOf } = parts;
     this.#clock = new ScheduleClock({
       ...{ table, now },
+      taskOf: (schedule) => templates.currentTaskOf(schedule),
       fire: (fires) =>
         proposer.fire(fires.map((fire) => ({ ...fire, task: withTrace(fire.task, traceOf) }))),
       waitingFires: () => proposer.waitingFires,
@@ -150,7 +152,8 @@ export class Schedules {
       const message = "this operation.id was already used for a different request: use another one";
       throw new QueueError("key_reused", message);
     }
-    const template = table.get(name)?.schedule.task;
+    const schedule = table.get(name)?.schedule;
+    const template = schedule && templates.currentTaskOf(schedule);
     if (template === undefined) throw notFound(name);
     const nowMs = now();
     const digest = createHash("sha256").update(`${name} ${operation?.id}`).digest("base64url");
@@ -234,7 +237,8 @@ export class Schedules {
     const finished = schedule.paused
       ? remainingOf(record) === 0 || (schedule.endAtMs ?? Infinity) < nowMs
       : nextAtMs === undefined;
-    return { ...state, nextAtMs, finished };
+    const task = this.#parts.templates.currentTaskOf(schedule);
+    return { ...state, schedule: { ...schedule, task }, nextAtMs, finished };
   }
 
   /**

@@ -1,5 +1,6 @@
 // The schedules. Every node holds the table in memory and changes it only by applying the log, so a new leader
 // continues exactly where the previous one stopped.
+import { KeyScope, type TaskDefinition } from "../../gen/mesh/v1/task.js";
 import type {
   CommandBatch,
   FireScheduleCommand,
@@ -37,6 +38,8 @@ export class ScheduleTable {
   readonly #byName = new Map<string, ScheduleRecord>();
   /** Names of the schedules that have unresolved occurrences. */
   readonly #unresolved = new Set<string>();
+  /** By type and unique key. Built on first use after a change. */
+  #keyScopes: Map<string, KeyScope> | undefined;
 
   get size(): number {
     return this.#byName.size;
@@ -59,6 +62,18 @@ export class ScheduleTable {
     const added = puts.filter(({ schedule }) => !this.#byName.has(schedule?.name ?? ""));
     const deleted = deletedNames.filter((name) => this.#byName.has(name));
     return this.size + added.length - deleted.length <= MAX_SCHEDULES;
+  }
+
+  /** The scope in which a schedule of this type uses the unique key, if one does. */
+  keyScopeOf({ type, uniqueKey }: Pick<TaskDefinition, "type" | "uniqueKey">): KeyScope | undefined {
+    if (uniqueKey === "") return undefined;
+    this.#keyScopes ??= new Map(
+      this.toSnapshot().map(({ schedule }) => {
+        const { task } = schedule ?? {};
+        return [`${task?.type}\n${task?.uniqueKey}`, task?.keyScope ?? KeyScope.MESH];
+      }),
+    );
+    return this.#keyScopes.get(`${type}\n${uniqueKey}`);
   }
 
   /** Applies the commands of the entry at `index`. Deterministic: it reads no clock. */
@@ -99,6 +114,7 @@ export class ScheduleTable {
   restore(states: readonly ScheduleState[]): void {
     this.#byName.clear();
     this.#unresolved.clear();
+    this.#keyScopes = undefined;
     for (const { schedule, ...state } of states) {
       const lastTaskAtMs = lastTaskAtMsOf(state);
       if (schedule !== undefined) this.#set({ ...state, schedule, lastTaskAtMs });
@@ -116,6 +132,7 @@ export class ScheduleTable {
   #delete(name: string): void {
     this.#byName.delete(name);
     this.#unresolved.delete(name);
+    this.#keyScopes = undefined;
   }
 
   #put(index: number, atMs: number, command: PutScheduleCommand): void {
@@ -125,6 +142,7 @@ export class ScheduleTable {
     // An identical definition leaves the occurrences unchanged.
     if (previous !== undefined && isSameSchedule(previous.schedule, schedule)) return;
     if (previous === undefined && this.#byName.size >= MAX_SCHEDULES) return;
+    this.#keyScopes = undefined;
     // A payload view would keep its log entry in memory for as long as the schedule exists.
     const task = schedule.task && { ...schedule.task, data: payloadText(schedule.task.data) };
     const pendingMs = keepsNext === true && !schedule.paused ? previous?.nextAtMs : undefined;

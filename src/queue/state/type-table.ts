@@ -17,6 +17,11 @@ export class TypeTable {
     return this.#byName.get(name);
   }
 
+  /** Includes the built-in types, which are not declared. */
+  names(): string[] {
+    return [...BUILTIN_TYPE_NAMES, ...this.#byName.keys()];
+  }
+
   apply({ commands }: CommandBatch): void {
     for (const { kind } of commands) {
       if (kind?.$case !== "declareTypes") continue;
@@ -24,16 +29,21 @@ export class TypeTable {
     }
   }
 
-  declare({ name, external, perQueue }: DeclaredType): void {
-    const wasExternal = this.get(name)?.external === true;
+  declare(type: DeclaredType): void {
+    const { name } = type;
+    const previous = this.get(name);
     this.#byName.delete(name);
-    this.#byName.set(name, { name, external: external || wasExternal, perQueue });
+    this.#byName.set(name, {
+      ...type,
+      external: type.external || previous?.external === true,
+      defaults: type.defaults ?? previous?.defaults,
+    });
     if (this.size <= MAX_REMEMBERED_TYPES) return;
     // Built-in names are never evicted, or the built-in handler would take over an application's tasks of
     // that type.
     const evicted =
-      this.#oldest((type) => type.perQueue === true && type.name !== name) ??
-      this.#oldest((type) => !BUILTIN_TYPE_NAMES.includes(type.name));
+      this.#oldest((one) => one.transient === true && one.name !== name) ??
+      this.#oldest((one) => !BUILTIN_TYPE_NAMES.includes(one.name));
     if (evicted !== undefined) this.#byName.delete(evicted);
   }
 

@@ -4,11 +4,12 @@ import type { ConsideredNode, Reason } from "../../gen/mesh/v1/task_why.js";
 import {
   type Candidate,
   hasHandler,
+  isForeign,
+  type QueuedRequirements,
   isOpenTo,
   isTypeOnHold,
   servesQueue,
 } from "../balancing/policy.js";
-import type { QueuedRequirements } from "../balancing/offer-pool.js";
 import { listText, loadText, reason } from "./reason.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 
@@ -41,9 +42,11 @@ export function nodeReasons(
     missingLabels: missingLabelsOf(candidate),
     relativeServiceTime: candidate.node.serviceTimes.overall,
   });
-  const withType = inQueue.filter(({ node }) => hasHandler(node, type));
+  const withType = inQueue.filter(({ node }) => hasHandler(node, type) && !isForeign(node, type, queue));
   const activeNodes = withType.filter(({ acceptsWork }) => acceptsWork);
   if (activeNodes.length === 0) {
+    if (inQueue.some(({ node, acceptsWork }) => acceptsWork && isForeign(node, type, queue)))
+      return [foreignQueueReason(type, queue, withType.map(describe))];
     const servesOtherQueues = open.some(
       ({ node, acceptsWork }) => acceptsWork && hasHandler(node, type),
     );
@@ -79,6 +82,13 @@ function noTypeReason(
 ): Reason {
   const queueText = queue === undefined ? "" : ` for the queue ${JSON.stringify(queue)}`;
   const message = `no active worker handles the type ${JSON.stringify(type)}${queueText}${inactiveText(inactive)}`;
+  return reason("no_node_with_type", message, { nodes: [...inactive] });
+}
+
+function foreignQueueReason(type: string, queue: string, inactive: readonly ConsideredNode[]): Reason {
+  const message =
+    `the active workers declare ${JSON.stringify(type)} for another queue than ${JSON.stringify(queue)}${inactiveText(inactive)}; ` +
+    "start the worker that declares it for this queue, or name this queue in a worker's queues";
   return reason("no_node_with_type", message, { nodes: [...inactive] });
 }
 

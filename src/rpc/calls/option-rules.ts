@@ -1,4 +1,5 @@
 // Checks that option values can be encoded and sent. The nodes check their limits.
+import { unknownOptionRule } from "../../contract/input/nearest.js";
 import { invalidField } from "./client-errors.js";
 
 /** A predicate, and the error text that follows the option's name if it fails. */
@@ -76,12 +77,7 @@ export function validateOptions(
   if (!isObject(options)) throw invalidField(path.slice(0, -1) || "options", "must be an object");
   for (const [name, value] of Object.entries(options)) {
     const rule = Object.hasOwn(rules, name) ? rules[name] : undefined;
-    if (rule === undefined) {
-      throw invalidField(
-        path + name,
-        `is not a valid option; valid options: ${Object.keys(rules).join(", ")}`,
-      );
-    }
+    if (rule === undefined) throw invalidField(path + name, unknownOptionRule(name, Object.keys(rules)));
     const [isValid, expected] = rule;
     if (value !== undefined && !isValid(value)) throw invalidField(path + name, expected);
   }

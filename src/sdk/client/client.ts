@@ -3,7 +3,7 @@ import { payload, type ValueOf } from "../../contract/resources/fields.js";
 import { STEP, STEP_FAILURE } from "../../contract/resources/step.js";
 import { POSITION_RULE, resolvePositions } from "../../contract/input/atomic-batch.js";
 import { PRIORITY_BY_WORD } from "../../contract/input/request-limits.js";
-import { differences, keyConflictWarning } from "../../contract/resources/duplicates.js";
+import { differences } from "../../contract/resources/duplicates.js";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import type { BulkResult } from "../../contract/bulk-preview.js";
 import {
@@ -17,7 +17,6 @@ import {
   previewTasks,
   type TaskSelection,
 } from "./bulk-actions.js";
-import { warnAboutKeyConflict } from "../../contract/task-types/warnings.js";
 import { GatheredBatch } from "../../rpc/calls/atomic-batch.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { type Task as WireTask, TaskStatus as WireStatus } from "../../gen/mesh/v1/task.js";
@@ -497,8 +496,6 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     const id = task?.id ?? "";
     const result = (call: CallOptions): Promise<unknown> => this.#resultOf(type, id, call);
     if (created || task === undefined) return new TaskHandle(id, created, result);
-    const conflict = keyConflictWarning(task, request);
-    if (conflict !== undefined) warnAboutKeyConflict(conflict);
     return new TaskHandle(id, false, result, differences(task, request));
   }
 

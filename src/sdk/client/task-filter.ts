@@ -32,7 +32,7 @@ export interface TaskFilter {
    */
   readonly uniqueKey?: string | undefined;
   readonly debounceKey?: string | undefined;
-  /** Finds the task for 24 hours. A key with a `keyScope` also needs its `queue` or `type`. */
+  /** Finds the task for 24 hours. A key with `keyScope: "queue"` also needs its `queue`. */
   readonly idempotencyKey?: string | undefined;
   /** ID of the task whose handler submitted the matching tasks. */
   readonly parent?: string | undefined;

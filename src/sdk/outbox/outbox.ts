@@ -1,9 +1,8 @@
 // Writes tasks to the outbox table on the caller's transaction. It needs no driver and no mesh.
 import { QueueError } from "../../contract/errors.js";
-import { defineTask, type SubmissionDefaults } from "../../contract/input/define-task.js";
+import { checkSubmission } from "../../contract/input/define-task.js";
 import { withDefaults } from "../../contract/task-types/define-tasks.js";
 import type { DataOf, SubmitOptions, TaskTypes } from "../../contract/task-types/index.js";
-import { BackoffType } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { invalidField, RefusedError } from "../../rpc/calls/client-errors.js";
 import { validateOptions, isArray, isObject } from "../../rpc/calls/option-rules.js";
@@ -39,13 +38,6 @@ export interface Outbox<Types extends TaskTypes = TaskTypes> {
   /** Writes several tasks in one statement, or none if one is invalid. Returns their IDs in order. */
   submitMany(transaction: Transaction, tasks: readonly Submission<Types>[]): Promise<string[]>;
 }
-
-/** Placeholder defaults for validation. The mesh has its own defaults, and can have a lower size limit. */
-const PLACEHOLDER_DEFAULTS: SubmissionDefaults = {
-  maxAttempts: 1,
-  backoff: { type: BackoffType.FIXED, delayMs: 1, maxMs: 1, jitter: 0 },
-  maxDataBytes: MAX_BYTES,
-};
 
 // All values are text, so that no driver encodes the JSON a second time.
 const INSERT = `INSERT INTO taskmesh_outbox (id, type, data, options)
@@ -100,8 +92,10 @@ function validate(request: SubmitTaskRequest, id: string): void {
     if (text.includes("\0") || !text.isWellFormed())
       throw invalidField(field, "must be well-formed Unicode without NUL characters");
   }
+  if (Buffer.byteLength(request.data) > MAX_BYTES)
+    throw invalidField("data", `must have at most ${MAX_BYTES} bytes as JSON`);
   try {
-    defineTask(request, id, Date.now(), PLACEHOLDER_DEFAULTS);
+    checkSubmission({ ...request, id });
   } catch (error) {
     if (!(error instanceof QueueError)) throw error;
     throw new RefusedError("invalid_field", error.message, { field: error.field });

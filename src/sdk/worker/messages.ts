@@ -1,5 +1,6 @@
 // Messages and settings shared by the application thread and the connection thread.
 import type { MessagePort } from "node:worker_threads";
+import type { TypeDefaults } from "../../gen/mesh/v1/task.js";
 import type { AttemptCommand, AttemptEvent, Ping, Pong } from "../../worker/protocol/messages.js";
 import type { MeshLocation } from "../client/mesh-location.js";
 import type { Credentials } from "../client/credentials.js";
@@ -56,6 +57,8 @@ export interface WorkerSettings {
   readonly leaseMs: number | undefined;
   readonly fastTakeover: boolean;
   readonly prefetch: boolean;
+  /** For each type that has both a handler and a definition. */
+  readonly defaults?: readonly TypeDefaults[] | undefined;
 }
 
 /** Initial settings of a lane in the connection thread. */

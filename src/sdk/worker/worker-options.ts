@@ -2,8 +2,11 @@
 import { isWorkerName, WORKER_NAME_RULE } from "../../contract/input/identifiers.js";
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import type { TaskTypes } from "../../contract/task-types/index.js";
-import { warnAboutUnknownOptions } from "../../contract/task-types/warnings.js";
+import { rejectUnknownOptions } from "../../contract/input/nearest.js";
 import { FALLBACK_TYPE, MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
+import { defaultsOf } from "../../contract/input/type-defaults.js";
+import type { TypeDefaults } from "../../gen/mesh/v1/task.js";
+import { submissionOf } from "../../rpc/calls/submission.js";
 import { RefusedError } from "../../rpc/calls/client-errors.js";
 import { FUNCTIONS } from "../../rpc/calls/option-rules.js";
 import type { WorkerMiddleware } from "../../worker/attempts/handler.js";
@@ -20,7 +23,7 @@ export type WorkerLog = (line: LogLine) => void;
 export type WorkerOptions<Types extends TaskTypes = TaskTypes> = ConnectionOptions & {
   /** A handler for each task type that this process runs. The one named "*" handles all other types. */
   readonly handlers: HandlersOf<Types> & FallbackHandler<NoInfer<Types>>;
-  /** Task types from `defineTasks`, used to type the handlers and validate data and results. */
+  /** Task types from `defineTasks`, which type the handlers, validate data and results, and give the mesh their defaults. */
   readonly tasks?: Types | undefined;
   /** Functions that wrap each run of a handler, outermost first. */
   readonly middleware?: readonly WorkerMiddleware[] | undefined;
@@ -93,7 +96,7 @@ const OPTION_NAMES = Object.keys({
 export function resolveOptions<Types extends TaskTypes>(
   options: WorkerOptions<Types>,
 ): ResolvedOptions {
-  warnAboutUnknownOptions("createWorker()", options, OPTION_NAMES);
+  rejectUnknownOptions("createWorker()", options, OPTION_NAMES);
   const {
     name = "worker",
     middleware = [],
@@ -119,6 +122,7 @@ export function resolveOptions<Types extends TaskTypes>(
   requireOption(areFunctions(middleware), `middleware ${rule}`);
   return {
     ...connectionOf(options),
+    defaults: options.tasks && declaredDefaults(options.tasks, options.handlers),
     middleware,
     name,
     labels: listOf(labels),
@@ -130,6 +134,17 @@ export function resolveOptions<Types extends TaskTypes>(
     stopOnSignals,
     log,
   };
+}
+
+function declaredDefaults(tasks: TaskTypes, handlers: object): TypeDefaults[] {
+  return Object.entries(tasks).flatMap(([type, { defaults }]) => {
+    if (!Object.hasOwn(handlers, type)) return [];
+    try {
+      return defaultsOf(submissionOf(type, "", { ...defaults }));
+    } catch (error) {
+      throw error instanceof RefusedError ? new TypeError(`tasks.${type}: ${error.message}`) : error;
+    }
+  });
 }
 
 /** Other errors are found while the worker connects, and `start` rejects with them. */
@@ -213,7 +228,7 @@ function baseLanesOf(
     const slots = Number(String(concurrency) || DEFAULT_CONCURRENCY);
     return [{ types, queues, slots: checkSlots("concurrency", slots) }];
   }
-  warnAboutUnknownOptions("concurrency", concurrency, ["types", "others", "queues"]);
+  rejectUnknownOptions("concurrency", concurrency, ["types", "others", "queues"]);
   const lanes =
     concurrency.queues === undefined
       ? lanesByType(concurrency, types, queues)

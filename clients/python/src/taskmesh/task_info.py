@@ -23,10 +23,14 @@ OUTCOMES: dict[int, str] = {
     if number != task_pb2.ATTEMPT_OUTCOME_UNSPECIFIED
 }
 
-KEY_SCOPES: dict[int, Literal["queue", "type"]] = {
-    task_pb2.KEY_SCOPE_QUEUE: "queue",
-    task_pb2.KEY_SCOPE_TYPE: "type",
-}
+KeyScope = Literal["type", "queue", "mesh"]
+
+
+def key_scope_of(task: task_pb2.Task | task_pb2.TaskDefinition) -> KeyScope | None:
+    if task.HasField("key_scope"):
+        return "queue" if task.key_scope == task_pb2.KEY_SCOPE_QUEUE else "type"
+    return "mesh" if task.unique_key or task.idempotency_key else None
+
 
 RELATIONS: dict[int, Literal["cause", "context", "member"]] = {
     task_pb2.ERROR_RELATION_CONTEXT: "context",
@@ -293,7 +297,7 @@ class TaskInfo:
     #: The errors that `error` wraps, depth first.
     error_causes: tuple[ErrorCause, ...] = ()
     #: None if its keys are shared by the whole mesh.
-    key_scope: Literal["queue", "type"] | None = None
+    key_scope: KeyScope | None = None
     debounce: Debounce | None = None
     retention: Retention | None = None
     #: The latest progress, if it is not a number from 0 to 100.
@@ -353,7 +357,7 @@ class TaskInfo:
             children=ChildCounts.of(task.children) if task.HasField("children") else None,
             error_code=task.error.details.code or None,
             error_causes=tuple(map(ErrorCause.of, task.error.details.causes)),
-            key_scope=KEY_SCOPES.get(task.key_scope),
+            key_scope=key_scope_of(task),
             debounce=Debounce.of(task.debounce) if task.HasField("debounce") else None,
             rollback=RollbackInfo.of(task.rollback) if task.HasField("rollback") else None,
             retention=Retention.of(task.retention) if task.HasField("retention") else None,

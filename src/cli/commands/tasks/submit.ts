@@ -62,7 +62,7 @@ export function submitCommand(): Command {
     .option("--unique <key>", "deduplication key: if an unfinished task has it, return that task")
     .choice(
       "--key-scope <scope>",
-      "which tasks share unique and idempotency keys (default: mesh)",
+      "which tasks share unique and idempotency keys (default: type)",
       Object.keys(KEY_SCOPES),
     )
     .option(

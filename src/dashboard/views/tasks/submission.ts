@@ -21,8 +21,8 @@ export const OPTIONS = [
   {
     name: "keyScope",
     title: "Key scope",
-    hint: "default: mesh",
-    choices: ["mesh", "queue", "type"],
+    hint: "default: type",
+    choices: ["type", "queue", "mesh"],
   },
   { name: "debounce.key", title: "Debounce key", hint: "merges submissions" },
   {

@@ -219,7 +219,7 @@ function Settings({ task, traceId }: SettingsProps) {
 /** Shows the task's keys. A key that other tasks can share links to those tasks. */
 function KeyFacts({ task }: { readonly task: TaskJson }) {
   const { queue, type, concurrencyKey, uniqueKey, keyScope, debounce } = task;
-  const scope = keyScope === undefined ? {} : { [keyScope]: task[keyScope] };
+  const scope = keyScope === undefined || keyScope === "mesh" ? {} : { [keyScope]: task[keyScope] };
   return (
     <>
       {concurrencyKey === null ? null : (
@@ -234,7 +234,7 @@ function KeyFacts({ task }: { readonly task: TaskJson }) {
           <a href={hrefOf("tasks", null, { ...scope, uniqueKey })}>{uniqueKey}</a>
         </Fact>
       )}
-      {keyScope === undefined ? null : <Fact name="Key scope">this {keyScope}</Fact>}
+      {keyScope === undefined ? null : <Fact name="Key scope">{keyScope}</Fact>}
       {debounce === undefined ? null : (
         <>
           <Fact name="Debounce key">

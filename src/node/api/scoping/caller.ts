@@ -1,5 +1,6 @@
 // A caller with scoped access. Tasks in other queues appear not to exist. Naming such a queue explicitly is
 // rejected with an explanation.
+import type { SubmitTaskRequest } from "../../../gen/mesh/v1/task_service.js";
 import { createHash } from "node:crypto";
 import { HIDDEN_PAYLOAD, type QueueScope } from "../../../security/access/grants.js";
 import type { Operation } from "../../../gen/mesh/v1/operation.js";
@@ -70,6 +71,15 @@ export class ScopedCaller {
     const name = queue === "" ? DEFAULT_QUEUE : queue;
     const message = `permission denied for queue "${name}"; allowed queues: ${this.queues?.join(", ") ?? ""}`;
     throw new QueueError("forbidden", message, { field });
+  }
+
+  /**
+   * Names the queue of a task that has none, so that the type's defaults cannot move it out of the scope.
+   * @throws QueueError "forbidden"
+   */
+  inOwnQueue(task: SubmitTaskRequest, field?: string): SubmitTaskRequest {
+    this.requireQueue(task.queue, field);
+    return this.queues === undefined || task.queue !== "" ? task : { ...task, queue: DEFAULT_QUEUE };
   }
 
   /** @throws QueueError "not_found", also for a task in another queue */

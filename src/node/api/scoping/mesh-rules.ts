@@ -25,14 +25,14 @@ export const MESH_RULES = {
   // The leader rejects each transaction separately, because one call carries those of many callers.
   transact: (request, caller, callOperation) => callOperation("transact", caller.restrict(request)),
   putSchedule: async (request, caller, callOperation) => {
-    caller.requireQueue(request.task?.queue ?? "", "task.queue");
+    const task = request.task && caller.inOwnQueue(request.task, "task.queue");
     const { name } = request;
     const existing = await findSchedule(name, callOperation);
     if (existing !== undefined && !isVisibleTo(existing, caller)) {
       const message = `the name ${name} is taken by a schedule of another queue: choose another one`;
       throw new QueueError("forbidden", message, { field: "name" });
     }
-    return callOperation("putSchedule", request);
+    return callOperation("putSchedule", { ...request, task });
   },
   getSchedule: async (request, caller, callOperation) => {
     await requireSchedule(request.name, caller, callOperation);
@@ -55,10 +55,11 @@ export const MESH_RULES = {
     throw new QueueError("forbidden", message, { field: "task.uniqueKey" });
   },
   syncSchedules: async (request, caller, callOperation) => {
-    for (const { name, task } of request.schedules) {
-      caller.requireQueue(task?.queue ?? "", `schedules.${name}.task.queue`);
-    }
-    return callOperation("syncSchedules", caller.restrict(request));
+    const schedules = request.schedules.map((put) => ({
+      ...put,
+      task: put.task && caller.inOwnQueue(put.task, `schedules.${put.name}.task.queue`),
+    }));
+    return callOperation("syncSchedules", caller.restrict({ ...request, schedules }));
   },
   deleteSchedule: async (request, caller, callOperation) => {
     // A schedule that is already deleted is passed through, so that a resend gets its original response.

@@ -146,8 +146,7 @@ async function scopeSubmission(
   submitted: SubmitTaskRequest,
   caller: ScopedCaller,
 ): Promise<ScopedSubmission> {
-  const item = caller.restrictWriter(submitted);
-  caller.requireQueue(item.queue);
+  const item = caller.inOwnQueue(caller.restrictWriter(submitted));
   const isParentHidden =
     item.parent !== "" && caller.queues !== undefined && (await caller.isHidden(item.parent));
   if (isParentHidden) return maskHiddenDependencies({ ...item, detached: true }, caller);

@@ -29,6 +29,9 @@ import {
   type WorkRequest,
   type WorkResponse,
 } from "../../../gen/mesh/v1/external_worker_service.js";
+import type { TypeDefaults } from "../../../gen/mesh/v1/task.js";
+import { checkSubmission } from "../../../contract/input/define-task.js";
+import { requestOf } from "../../../contract/input/type-defaults.js";
 import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
@@ -112,10 +115,13 @@ function serveWorker(
   stream: WorkerChannel<WorkResponse>,
   { call, workers, scopeListeners, isNumbered }: ChannelContext,
 ): StreamListener<WorkRequest> {
-  const withinScope = (hello: ExternalWorkerHello): ExternalWorkerHello => ({
-    ...hello,
-    queues: queuesFor(hello.queues, callerScopeOf(call.metadata)?.queues ?? "all"),
-  });
+  const withinScope = (hello: ExternalWorkerHello): ExternalWorkerHello => {
+    const scope = callerScopeOf(call.metadata)?.queues ?? "all";
+    const queues = queuesFor(hello.queues, scope);
+    const within = scope === "all" ? [] : queues;
+    const items = hello.defaults?.items.map((defaults) => ({ ...defaults, within }));
+    return { ...hello, queues, defaults: items && { items } };
+  };
   const connection: WorkerConnection = {
     sharedStream: isNumbered ? call : undefined,
     get isSending() {
@@ -224,6 +230,11 @@ function checkWorkerHello(hello: ExternalWorkerHello): void {
     const isPrefixValid = exceptPrefix === undefined || isValidName(exceptPrefix);
     requireThat(isPrefixValid, "hello.fallback.exceptPrefix", textRule);
   }
+  const declared = hello.defaults?.items ?? [];
+  const declaredTypes = new Set(declared.map(({ type }) => type));
+  const areOwn = declaredTypes.size === declared.length && declared.every(({ type }) => types.includes(type));
+  requireThat(areOwn, "hello.defaults", "must have at most one item for each of hello.types");
+  declared.forEach(checkDefaults);
   requireThat(labels.length <= maxLabels, "hello.labels", `must be at most ${maxLabels}`);
   requireThat(labels.every(isValidName), "hello.labels", textRule);
   const hasOnlyLabel = hello.onlyLabel === undefined || labels.includes(hello.onlyLabel);
@@ -246,6 +257,16 @@ function checkWorkerHello(hello: ExternalWorkerHello): void {
     "hello.long_lease_ms",
     `must be ${minMs} to ${maxMs}, or 0 for the default`,
   );
+}
+
+function checkDefaults(defaults: TypeDefaults): void {
+  try {
+    checkSubmission(requestOf(defaults));
+  } catch (error) {
+    if (!(error instanceof QueueError)) throw error;
+    const message = `the definition of ${JSON.stringify(defaults.type)} is invalid: ${error.message}`;
+    throw new QueueError("invalid_field", message, { field: "hello.defaults" });
+  }
 }
 
 // Decides who may take over an external worker's session. Its ID, made of its name and session, is visible to

@@ -5,8 +5,7 @@ import { recentRatesOf, recentRatesRequest } from "../../../contract/resources/s
 import type { GetAttentionResponse } from "../../../gen/mesh/v1/attention.js";
 import type { WorkerCoverage } from "../../../gen/mesh/v1/cluster_service.js";
 import type { Registry } from "../../../platform/discovery/registry.js";
-import type { QueuedRequirements } from "../../../queue/balancing/offer-pool.js";
-import { servesQueue } from "../../../queue/balancing/policy.js";
+import { isEligible, type QueuedRequirements, servesQueue } from "../../../queue/balancing/policy.js";
 import type { QueueLeader } from "../../../queue/leader/leader.js";
 import { isRedisFailure } from "../../../queue/redis/errors.js";
 import type { TaskReader } from "../../../queue/redis/reader.js";
@@ -23,7 +22,7 @@ import {
   replayProblems,
   scheduleProblems,
 } from "./problems.js";
-import { isEligible, UnservedTasks, workerWaitMsOf } from "./unserved-tasks.js";
+import { UnservedTasks, workerWaitMsOf } from "./unserved-tasks.js";
 
 /** A result is reused for this multiple of the time that it took to read, within these limits. */
 const REUSE = { factor: 10, minMs: 500, maxMs: 5_000 };

@@ -1,8 +1,7 @@
 // Finds the pending tasks that no worker can run. It reads the backlog's index in Redis, so its cost depends on the
 // number of lines (see backlog-query.ts) and not on the number of tasks. Each leader term has its own instance.
 import { DEFAULT_WORKER_WAIT_MS } from "../../../contract/resources/queue.js";
-import type { QueuedRequirements } from "../../../queue/balancing/offer-pool.js";
-import { canRunTask, servesQueue } from "../../../queue/balancing/policy.js";
+import { isEligible } from "../../../queue/balancing/policy.js";
 import type { Availability, WorkerRoster } from "../../../queue/leader/supervisor/worker-roster.js";
 import type { TaskReader } from "../../../queue/redis/reader.js";
 import type { QueueMachine } from "../../../queue/state/queue-machine.js";
@@ -18,13 +17,6 @@ export interface UnservedParts {
   readonly machine: Pick<QueueMachine, "queues" | "types" | "version">;
   readonly reader: Pick<TaskReader, "pendingLines" | "lineSizes">;
   readonly now: () => number;
-}
-
-export function isEligible(
-  worker: Availability["worker"],
-  { queue, type, requires }: QueuedRequirements,
-): boolean {
-  return servesQueue(worker, queue) && canRunTask(worker, type, requires);
 }
 
 export function workerWaitMsOf({ queues }: Pick<QueueMachine, "queues">, queue: string): number {

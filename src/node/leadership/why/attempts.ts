@@ -18,7 +18,7 @@ import {
 } from "../../../contract/worker-protocol.js";
 import type { ConsideredWorker, Placement } from "../../../queue/why/placements.js";
 import { listText, reason } from "../../../queue/why/reason.js";
-import { canRunTask, servesQueue } from "../../../queue/balancing/policy.js";
+import { isEligible } from "../../../queue/balancing/policy.js";
 
 export interface AttemptSources {
   /** Undefined if this leader did not propose the entry, or has evicted its record. */
@@ -64,7 +64,7 @@ function placementReason(
   }
   const { atMs, policy, assigned } = placement;
   const eligible = placement.considered.filter(
-    (one) => servesQueue(one, task.queue) && canRunTask(one, task.type, task.requires),
+    (one) => isEligible(one, task),
   );
   const details = { nodes: eligible.map(consideredNode), atMs };
   const [only, ...others] = eligible;

@@ -1,6 +1,6 @@
 // Detects duplicate submissions. It checks those in flight, then the recent log, and then Redis if necessary.
 import { encodeTime } from "ulid";
-import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
+import { KeyScope, type TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import { QueueError } from "../../../contract/errors.js";
 import { isRedisFailure } from "../../redis/errors.js";
 import { resendKeys } from "../../redis/keys.js";
@@ -13,7 +13,7 @@ import type { SpeculativeState } from "../scheduler/speculative-state.js";
 
 export type SubmissionReader = Pick<
   TaskReader,
-  "readAtIndex" | "uniqueKeyOwners" | "newestWithKey" | "getTask" | "existing" | "idempotent"
+  "readAtIndex" | "uniqueKeyOwners" | "newestWithKey" | "getTask" | "existing" | "idempotent" | "typesOf"
 >;
 
 /** Reports how much of the log Redis has applied. */
@@ -151,6 +151,52 @@ export class Deduplicator {
     matchingFinished: readonly TaskDefinition[] = [],
   ): Promise<LookupResult> {
     if (!isResend && !definitions.some(refersToOtherTasks)) return EMPTY_LOOKUP;
+    const [lookup, joining] = await Promise.all([
+      this.#lookUpInScope(definitions, isResend, matchingFinished),
+      this.#heldMeshWide(definitions, matchingFinished),
+    ]);
+    if (joining === undefined) return { ...FAILED_LOOKUP, dependencies: lookup.dependencies };
+    const unmatched = joining.filter((definition) => this.find(definition, lookup) === undefined);
+    if (unmatched.length === 0) return lookup;
+    for (const definition of unmatched) definition.keyScope = undefined;
+    return this.#lookUpInScope(definitions, isResend, matchingFinished);
+  }
+
+  /**
+   * The submissions whose key belongs to their type, while a task of that type holds it in the scope of the mesh.
+   * They join that scope. Every key had it by default before mesh version 9. Undefined if Redis is unavailable.
+   */
+  async #heldMeshWide(
+    submitted: readonly TaskDefinition[],
+    matchingFinished: readonly TaskDefinition[],
+  ): Promise<TaskDefinition[] | undefined> {
+    const { reader } = this.#parts;
+    const isTyped = (task: TaskDefinition): boolean => task.keyScope === KeyScope.TYPE && this.findRecent(task) === undefined;
+    const typed = submitted.filter(isTyped);
+    const keysOf = (name: "idempotencyKey" | "uniqueKey"): string[] => typed.flatMap((task) => task[name] || []);
+    const matching = matchingFinished.filter(isTyped).map((task) => ({ ...task, keyScope: undefined }));
+    const [byKey, byUniqueKey, byId] = await Promise.all([
+      this.#readKeys(keysOf("idempotencyKey")),
+      this.#readIfAny(keysOf("uniqueKey"), (keys) => reader.uniqueKeyOwners(keys)),
+      this.#readIfAny(matching, (tasks) => reader.newestWithKey(tasks)),
+    ]);
+    if (byKey === undefined || byUniqueKey === undefined || byId === undefined) return undefined;
+    const holderIds = [...byKey.values(), ...byUniqueKey.values(), ...byId.values()];
+    const types = await this.#readIfAny(holderIds, (ids) => reader.typesOf(ids));
+    if (types === undefined) return undefined;
+    // An idempotency key outlives its task, whose type is then unknown. It must not run twice.
+    return typed.filter(({ id, type, idempotencyKey, uniqueKey }) =>
+      [byKey.get(idempotencyKey), byUniqueKey.get(uniqueKey), byId.get(id)].some(
+        (holderId) => holderId !== undefined && (types.get(holderId) ?? type) === type,
+      ),
+    );
+  }
+
+  async #lookUpInScope(
+    definitions: readonly TaskDefinition[],
+    isResend: boolean,
+    matchingFinished: readonly TaskDefinition[],
+  ): Promise<LookupResult> {
     const recent = definitions.map((definition) => this.findRecent(definition));
     const unknown = definitions.filter((_, position) => recent[position] === undefined);
     // These may finish or leave the cache before the lookup ends.

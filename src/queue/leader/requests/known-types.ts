@@ -1,14 +1,11 @@
 // Decides which task types are accepted: those that a live worker handles or that are recorded in the log.
 // After an election or a disconnect, workers get a grace period to attach before any other type is rejected.
 import { notLeaderError } from "../../../contract/errors.js";
-import { DEFAULT_QUEUE, isExternalWorker } from "../../../contract/input/identifiers.js";
-import { VERSION_8 } from "../../../contract/input/mesh-versions.js";
+import { DEFAULT_QUEUE } from "../../../contract/input/identifiers.js";
 import { nearest } from "../../../contract/input/nearest.js";
 import { FALLBACK_TYPE } from "../../../contract/worker-protocol.js";
-import type { DeclaredType } from "../../../gen/mesh/v1/command.js";
-import type { WorkerHello } from "../../../gen/mesh/v1/worker_service.js";
-import { MAX_REMEMBERED_TYPES, TypeTable } from "../../state/type-table.js";
 import type { WorkerDirectory } from "../scheduler/worker-directory.js";
+import { fallbackRecord, type TypeRecorder } from "./type-recorder.js";
 
 /** Time for every live node to attach to the leader. After that, a type without a handler is unknown. */
 const ATTACH_GRACE_MS = 1_500;
@@ -18,16 +15,6 @@ const MAX_LISTED_TYPES = 20;
 
 /** Character comparisons per second for suggestions, so that a batch of bad names cannot stall the leader. */
 const SUGGESTION_BUDGET = 4_000_000;
-
-/** Prefix of the records that represent fallback workers. No task type contains it. */
-const FALLBACK_PREFIX = "\u0001";
-
-/**
- * The record name for a fallback worker.
- * @param queue default: all queues
- */
-const fallbackRecord = (queue = ""): string => FALLBACK_PREFIX + queue;
-const isType = (name: string): boolean => !name.startsWith(FALLBACK_PREFIX);
 
 export interface KnownTypesParts {
   readonly workers: Pick<WorkerDirectory, "handles" | "types">;
@@ -159,77 +146,5 @@ export class KnownTypes {
       const timer = setTimeout(wake, timeoutMs);
       this.#waiters.add(wake);
     });
-  }
-}
-
-// Writes the types that workers declare to the log. A type counts as known even before its declaration commits.
-
-const MAX_TYPES_PER_COMMAND = 256;
-
-export interface TypeRecorderParts {
-  readonly table: Pick<TypeTable, "get" | "size" | "toSnapshot">;
-  /** Resolves on commit, and rejects if the term ends first. */
-  readonly propose: (types: DeclaredType[]) => Promise<unknown>;
-  /** The active mesh version. */
-  readonly version: () => number;
-}
-
-export class TypeRecorder {
-  readonly #parts: TypeRecorderParts;
-  /** Declarations that are waiting for their commit. */
-  readonly #uncommitted = new TypeTable();
-  #isProposing = false;
-
-  constructor(parts: TypeRecorderParts) {
-    this.#parts = parts;
-  }
-
-  has(name: string): boolean {
-    return (this.#parts.table.get(name) ?? this.#uncommitted.get(name)) !== undefined;
-  }
-
-  /** Whether an external worker has ever declared the type. */
-  isExternal(name: string): boolean {
-    return [this.#parts.table, this.#uncommitted].some((table) => table.get(name)?.external);
-  }
-
-  /** Omits the types of single queues, which would outlast their queues in every list. */
-  names(): readonly string[] {
-    const declaredTypes = [...this.#parts.table.toSnapshot(), ...this.#uncommitted.toSnapshot()];
-    return declaredTypes.flatMap(({ name, perQueue }) => (isType(name) && !perQueue ? name : []));
-  }
-
-  record({ nodeId, types, examples, fallback, onlyLabel, queues }: WorkerHello): void {
-    const external = isExternalWorker(nodeId);
-    // Repeating a declaration only postpones eviction, which is not worth an entry in a small table.
-    const shouldRefresh = this.#parts.table.size > MAX_REMEMBERED_TYPES / 2;
-    const servedQueues = queues.length === 0 ? [undefined] : queues;
-    const takesAnyTask = fallback !== undefined && onlyLabel === undefined;
-    const fallbacks = takesAnyTask ? servedQueues.map((queue) => fallbackRecord(queue)) : [];
-    const ownSuffix =
-      queues.length === 1 && this.#parts.version() >= VERSION_8 ? `:${queues.join()}` : undefined;
-    for (const name of [...types, ...fallbacks]) {
-      if (examples?.types.includes(name) === true) continue;
-      const isKnown = external ? this.isExternal(name) : this.has(name);
-      const perQueue = (ownSuffix !== undefined && name.endsWith(ownSuffix)) || undefined;
-      if (!isKnown || shouldRefresh) this.#uncommitted.declare({ name, external, perQueue });
-    }
-    this.#flush();
-  }
-
-  /** Proposes the waiting declarations, one command at a time. */
-  #flush(): void {
-    const uncommitted = this.#uncommitted;
-    if (uncommitted.size === 0 || this.#isProposing) return;
-    const proposed = new Set(uncommitted.toSnapshot().slice(0, MAX_TYPES_PER_COMMAND));
-    this.#isProposing = true;
-    this.#parts.propose([...proposed]).then(
-      () => {
-        uncommitted.restore(uncommitted.toSnapshot().filter((type) => !proposed.has(type)));
-        this.#isProposing = false;
-        this.#flush();
-      },
-      () => (this.#isProposing = false),
-    );
   }
 }

@@ -9,6 +9,8 @@ import {
   type SubmitTaskResult,
   type SubmitTasksRequest,
 } from "../../../gen/mesh/v1/task_service.js";
+import type { Schedule } from "../../../gen/mesh/v1/schedule.js";
+import { requestOf } from "../../../contract/input/type-defaults.js";
 import type { Writer } from "../../../gen/mesh/v1/writer.js";
 import { attemptFinishedError, expiredError, QueueError } from "../../../contract/errors.js";
 import { approximateTaskBytes, ITEM_CREDIT_BYTES } from "../../../contract/input/request-limits.js";
@@ -40,6 +42,7 @@ import {
   readGroups,
 } from "./deduplicator.js";
 import type { KnownTypes } from "./known-types.js";
+import type { TypeDeclarations } from "./type-declarations.js";
 import {
   attemptGuard,
   ChildWithdrawn,
@@ -54,7 +57,7 @@ import {
   type SubmissionResponsesParts,
 } from "./submission-responses.js";
 import type { Verdicts } from "../redis-pipeline/verdicts.js";
-import { requireVersion5, VERSION_5 } from "../../../contract/input/mesh-versions.js";
+import { requireVersion5, VERSION_5, VERSION_9 } from "../../../contract/input/mesh-versions.js";
 import { isRollback } from "../../state/assignment-rules.js";
 
 export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesParts {
@@ -69,6 +72,9 @@ export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesP
   readonly verdicts: Pick<Verdicts, "of">;
   readonly defaults: SubmissionDefaults;
   readonly types: Pick<KnownTypes, "waitForWorkers" | "accepts" | "rejectionMessage">;
+  readonly declarations: Pick<TypeDeclarations, "withDefaults">;
+  /** Called for each valid submission, before it is proposed. */
+  readonly onAccepted: (request: SubmitTaskRequest) => void;
   /** The active mesh version. */
   readonly version: () => number;
   /** Fences up to this index are from before a recovery. Default: there was none. */
@@ -328,6 +334,19 @@ export class Submissions {
     return this.#define(submitted, this.#parts.now());
   }
 
+  get bindsDefaultsLate(): boolean {
+    return this.#parts.version() >= VERSION_9;
+  }
+
+  /** A schedule's task, with the current defaults for the options that the schedule does not set. */
+  currentTaskOf({ task, ownOptions }: Schedule): TaskDefinition | undefined {
+    if (task === undefined || ownOptions === undefined) return task;
+    const { defaults, declarations } = this.#parts;
+    const request = declarations.withDefaults({ ...requestOf(ownOptions), type: task.type, queue: task.queue });
+    const { priority, maxAttempts, backoff, timeoutMs, requires, deadlineMs, concurrencyKey, retention } = defineTask(request, ulid(), 0, defaults);
+    return { ...task, priority, maxAttempts, backoff, timeoutMs, requires, deadlineMs, concurrencyKey, retention };
+  }
+
   staleFenceError(parent: string, fence: number): QueueError | undefined {
     return staleFenceError(this.#parts, parent, fence);
   }
@@ -338,9 +357,9 @@ export class Submissions {
   }
 
   #define(submitted: SubmitTaskRequest, nowMs: number): TaskDefinition {
-    const { defaults, types, recoveredIndex = 0 } = this.#parts;
+    const { defaults, declarations, types, onAccepted, recoveredIndex = 0 } = this.#parts;
     const id = submitted.id === "" ? ulid(nowMs) : submitted.id;
-    const definition = defineTask(submitted, id, nowMs, defaults);
+    const definition = defineTask(declarations.withDefaults(submitted), id, nowMs, defaults);
     // A child from before a recovery could depend on steps, or belong to a parent, that the recovery discarded.
     const { parentFence = Infinity } = submitted;
     if (parentFence <= recoveredIndex) throw attemptFinishedError(definition.parent, parentFence);
@@ -352,6 +371,7 @@ export class Submissions {
         field: "type",
       });
     }
+    onAccepted(submitted);
     // A parent that is rolling back runs again immediately, but a child of its aborted attempt is still late.
     const parent = definition.parent === "" ? undefined : this.#parts.table.get(definition.parent);
     if (isRollback(parent) && parentFence < (parent?.fence ?? 0))

@@ -1,7 +1,7 @@
 // Routes a resumed task back to the worker that suspended it, which can then continue the run instead of
 // replaying it. After its wake event or a step's backoff, it waits briefly for a slot on that worker. It waits
 // outside the pending set, so it blocks no other task. Queue limits apply afterwards as usual.
-import { canRunTask, servesQueue } from "../../balancing/policy.js";
+import { isEligible } from "../../balancing/policy.js";
 import type { PendingSet } from "../../pending/pending-set.js";
 import {
   isWoken,
@@ -44,13 +44,13 @@ export class Affinity {
   }
 
   /** The worker that suspended the task, if the same process is still available and can run it. */
-  workerOf({ id, resumed, queue, type, requires }: PendingTask): AttachedWorker | undefined {
+  workerOf(task: PendingTask): AttachedWorker | undefined {
+    const { id, resumed } = task;
     const { suspensions, workers } = this.#parts;
     const process = resumed && suspensions.get(id)?.process;
     const worker = process && workers.get(process.workerId);
     if (worker === undefined || worker.hello.startedAtMs !== process?.startedAtMs) return undefined;
-    const canRun = servesQueue(worker, queue) && canRunTask(worker, type, requires);
-    return canRun && workers.acceptsWork(worker) ? worker : undefined;
+    return isEligible(worker, task) && workers.acceptsWork(worker) ? worker : undefined;
   }
 
   /** Holds a newly pending task if it should wait for its worker. Returns whether the task is held. */

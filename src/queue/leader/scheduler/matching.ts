@@ -1,11 +1,11 @@
 // Matches pending tasks to free slots. The caller proposes the resulting assignments.
 import type { AssignCommand, Assignment } from "../../../gen/mesh/v1/command.js";
-import { QueueOfferPools, type QueuedRequirements } from "../../balancing/offer-pool.js";
+import { QueueOfferPools } from "../../balancing/offer-pool.js";
 import {
   type BalancerPolicy,
   type SlotOffer,
-  canRunTask,
-  servesQueue,
+  isEligible,
+  type QueuedRequirements,
 } from "../../balancing/policy.js";
 import type { PendingSet } from "../../pending/pending-set.js";
 import type { PendingTask } from "../../task/pending-task.js";
@@ -123,8 +123,7 @@ function creditLimiter(
     previous = task;
     for (const offer of offers) {
       const { worker, freeSlots } = offer;
-      if (!servesQueue(worker, task.queue) || !canRunTask(worker, task.type, task.requires))
-        continue;
+      if (!isEligible(worker, task)) continue;
       offer.freeSlots = isAllowed
         ? Math.min(freeSlots, credit.capacityFor(worker, task.type, atMs))
         : 0;

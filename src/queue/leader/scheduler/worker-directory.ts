@@ -5,14 +5,14 @@ import { BUILTIN_TYPE_NAMES, isExternalWorker } from "../../../contract/input/id
 import { DrainTable } from "../../state/drain-table.js";
 import {
   type Candidate,
-  canRunTask,
+  isEligible,
+  type QueuedRequirements,
   hasHandler,
   servesQueue,
   type BalancerPolicy,
   type SlotOffer,
   isOpenTo,
 } from "../../balancing/policy.js";
-import type { QueuedRequirements } from "../../balancing/offer-pool.js";
 import { NodeServiceTimes, ServiceTimes } from "../../balancing/service-times.js";
 import type {
   TaskReport,
@@ -48,6 +48,7 @@ export type Reachability = "direct" | "through-peers" | "none";
 export interface AttachedWorker extends Candidate {
   hello: WorkerHello;
   isFallbackFor?: Candidate["isFallbackFor"];
+  foreignQueues?: Candidate["foreignQueues"];
   connected: boolean;
   /**
    * Whether it has been granted a lease since it attached. It would hand back any task assigned before that.
@@ -406,11 +407,11 @@ export class WorkerDirectory {
   }
 
   /** Whether a live worker could run such a task, given a free slot. */
-  serves({ queue, type, requires }: QueuedRequirements): boolean {
+  serves(task: QueuedRequirements): boolean {
     for (const worker of this.#workers.values()) {
       const isLive = worker.connected && !worker.overdue && !this.isDraining(worker);
       if (worker.hello.paused === true) continue;
-      if (isLive && servesQueue(worker, queue) && canRunTask(worker, type, requires)) return true;
+      if (isLive && isEligible(worker, task)) return true;
     }
     return false;
   }
@@ -480,6 +481,7 @@ function kindOf(hello: WorkerHello): string {
   const { nodeId, types, heldTypes, fallback, labels, onlyLabel, queues } = hello;
   if (!isExternalWorker(nodeId)) return nodeId;
   // A digest is quicker to compare than up to a thousand types.
-  const capabilities = JSON.stringify([types, heldTypes, fallback, labels, onlyLabel, queues]);
+  const ownQueues = hello.defaults?.items.map(({ queue }) => queue);
+  const capabilities = JSON.stringify([types, heldTypes, fallback, labels, onlyLabel, queues, ownQueues]);
   return createHash("sha256").update(capabilities).digest("base64");
 }

@@ -262,7 +262,7 @@ export class MeshWorker {
   #hello(attachment: number) {
     this.#announced = this.#availability;
     const { setting } = this.#options;
-    const { name, types, labels, queues, fallbackExcept } = setting;
+    const { name, types, labels, queues, fallbackExcept, defaults } = setting;
     return {
       name,
       session: this.#session,
@@ -278,6 +278,7 @@ export class MeshWorker {
       longLeaseMs: this.#longLeaseMs ?? setting.leaseMs ?? 0,
       prefetch: setting.prefetch ? MAX_PREFETCH : undefined,
       hasOwnSpans: setting.hasOwnSpans,
+      defaults: defaults && { items: defaults.filter(({ type }) => types.includes(type)) },
       held: this.#tasks.held(),
       host: hostname(),
       pid: process.pid,

@@ -13,7 +13,7 @@ import {
 import { PendingSet } from "../../../../src/queue/pending/pending-set.js";
 import { matchTasks } from "../../../../src/queue/leader/scheduler/matching.js";
 import { WorkerDirectory } from "../../../../src/queue/leader/scheduler/worker-directory.js";
-import type { QueuedRequirements } from "../../../../src/queue/balancing/offer-pool.js";
+import type { QueuedRequirements } from "../../../../src/queue/balancing/policy.js";
 import { NOW_MS, pendingTask, taskReport, workerHello } from "../../../support/queue-fixtures.js";
 
 const TYPES = ["process", "mail"];

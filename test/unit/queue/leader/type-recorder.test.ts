@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { TypeRecorder } from "../../../../src/queue/leader/requests/known-types.js";
+import { TypeRecorder } from "../../../../src/queue/leader/requests/type-recorder.js";
 import { WorkerDirectory } from "../../../../src/queue/leader/scheduler/worker-directory.js";
 import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
 import { QueueMachine } from "../../../../src/queue/state/queue-machine.js";

@@ -48,7 +48,7 @@ from .handle import Handle
 from .invoking import ainvoke, invoke
 from .middleware import Chain
 from .option_values import warn_caller
-from .options import UNKNOWN_OPTION, Options, Submission, as_sequence
+from .options import Options, Submission, as_sequence, unknown_option
 from .preview import BulkAction, BulkPreview, BulkResult, apply_preview, preview_tasks
 from .queues import Queues
 from .schedules import Schedules
@@ -143,7 +143,7 @@ class App(Client):
         if isinstance(function, str):
             raise TypeError(f"pass the name as a keyword: @app.task(name={function!r})")
         for option in options.keys() - Options.__annotations__.keys():
-            warn_caller(f"{option} {UNKNOWN_OPTION}")
+            raise unknown_option(option)
 
         def declare(function: Callable[P, R]) -> Task[P, R]:
             task = Task(

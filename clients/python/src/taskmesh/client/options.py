@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Literal, TypedDict
+from difflib import get_close_matches
+from typing import Any, Literal, TypedDict, cast
 
-from ..errors import converting, invalid
+from ..errors import RefusedError, converting, invalid
 from ..gen import task_pb2
 from ..gen.task_service_pb2 import SubmitTaskRequest
 from ..round_trip import untyped_json
@@ -40,7 +41,7 @@ class Options(TypedDict, total=False):
     idempotency_key: Key
     #: Submissions with the same key return the same task until it finishes.
     unique_key: Key
-    #: Which tasks share `unique_key` and `idempotency_key`.
+    #: Which tasks share `unique_key` and `idempotency_key`. Default: those of the same type.
     key_scope: Literal["mesh", "queue", "type"]
     #: Replaces the data of the key's waiting task and postpones it.
     debounce: Debounce
@@ -177,7 +178,12 @@ WIRE_FIELDS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "traceparent": ("traceparent", wire_text, "a string"),
     "tracestate": ("tracestate", wire_text, "a string"),
 }
-UNKNOWN_OPTION = f"is not a valid option; use one of: {', '.join(Options.__annotations__)}"
+
+
+def unknown_option(name: str, hint: str = "") -> RefusedError:
+    valid = list(Options.__annotations__)
+    suggestion = "".join(f" did you mean {one}?" for one in get_close_matches(name, valid, n=1))
+    return invalid(name, f"is not a valid option;{suggestion} use one of: {', '.join(valid)}{hint}")
 
 
 def submission_of(
@@ -194,12 +200,21 @@ def submission_of(
         raise invalid("data", f"cannot be sent: {error}") from error
     for name, value in with_trace_context(options).items():
         if name not in Options.__annotations__:
-            raise invalid(name, UNKNOWN_OPTION)
+            raise unknown_option(name)
         if value is not None and name in WIRE_FIELDS:
             wire_name, convert, expected = WIRE_FIELDS[name]
             with converting(name, value, expected):
                 task.MergeFrom(SubmitTaskRequest(**{wire_name: convert(value)}))
     return task
+
+
+def defaults_of(type: str, options: Options) -> task_pb2.TypeDefaults:
+    """What a worker declares for a task. The fields have the same numbers as in a submission."""
+    shared = {name: value for name, value in options.items() if name in WIRE_FIELDS}
+    request = submission_of(type, None, cast(Options, shared))
+    defaults = task_pb2.TypeDefaults.FromString(request.SerializeToString())
+    defaults.DiscardUnknownFields()
+    return defaults
 
 
 def child_key(options: Options, is_child: bool) -> str | None:

@@ -13,7 +13,7 @@ from ..errors import RefusedError, converting, invalid
 from ..gen import schedule_pb2, schedule_service_pb2
 from ..listing import Listing, Page
 from ..round_trip import untyped_json
-from ..task_info import KEY_SCOPES, Backoff, Retention, backoff_of, time_of
+from ..task_info import Backoff, KeyScope, Retention, backoff_of, key_scope_of, time_of
 from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds
 from ..transport.connection import Connection
 from .handle import Handle
@@ -77,7 +77,7 @@ class Schedule:
     finished: bool = False
     #: The application whose `sync` manages the schedule.
     owner: str | None = None
-    key_scope: Literal["queue", "type"] | None = None
+    key_scope: KeyScope | None = None
     retention: Retention | None = None
 
     @classmethod
@@ -121,7 +121,7 @@ class Schedule:
             remaining=max(0, schedule.limit - state.toward_limit) if schedule.limit else None,
             finished=state.finished,
             owner=schedule.owner or None,
-            key_scope=KEY_SCOPES.get(schedule.task.key_scope),
+            key_scope=key_scope_of(schedule.task),
             retention=Retention.of(schedule.task.retention)
             if schedule.task.HasField("retention")
             else None,

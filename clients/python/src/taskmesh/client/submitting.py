@@ -19,7 +19,6 @@ from ..transport.connection import Connection
 from ..transport.writes import list_needs_redis, needs_redis, new_id
 from .handle import Difference, Handle
 from .middleware import Chain
-from .option_values import warn_caller
 from .options import Submission, child_key, submission_of
 
 #: How many tasks of `submit_many` are in flight together.
@@ -43,7 +42,6 @@ class Outgoing:
         self._connection, self._chain, self._result_types = connection, chain, result_types
         self._encode, self._declared_types = encode, declared_types
         self._submission = original._copy()
-        self._warning: str | None = None
         self._is_atomic = False
         #: Replaces the handle of a child that a rollback skips.
         self.placeholder: Any = None
@@ -74,8 +72,6 @@ class Outgoing:
 
     def __exit__(self, *error: Any) -> None:  # noqa: PYI036
         self._stack.__exit__(*error)
-        if self._warning is not None:
-            warn_caller(self._warning)
 
     def reserve_id(self) -> str:
         """Fixes the task's ID, for a `send` after the block has exited."""
@@ -121,12 +117,6 @@ class Outgoing:
         id = self._submission.id = response.task.id or request.id
         is_existing = not created and response.task.type != ""
         differs = _differences(response.task, request) if is_existing else ()
-        if {"type", "queue"} & set(differs) and not request.HasField("key_scope"):
-            self._warning = (
-                f"{request.type!r} was not submitted, because a {response.task.type!r} task in the "
-                f"queue {response.task.queue!r} has its key; set key_scope to 'type' or 'queue' "
-                "to separate them, or to 'mesh' if they share keys on purpose"
-            )
         return Handle(self._connection, id, created, response.index, self._result_types, differs)
 
 
@@ -146,7 +136,7 @@ def _differences(task: Task, request: SubmitTaskRequest) -> tuple[Difference, ..
     is_comparable = not task.payload_hidden and not request.HasField("debounce")
     differs: dict[Difference, bool] = {
         "type": task.type != request.type,
-        "queue": task.queue != (request.queue or "default"),
+        "queue": request.queue not in ("", task.queue),
         "data": is_comparable
         and task.data != request.data
         and json.loads(task.data or "null") != json.loads(request.data or "null"),

@@ -22,7 +22,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from ..client.app import App, ErrorTypes, Task
 from ..client.handle import Handle
-from ..client.options import UNKNOWN_OPTION, Options, Submission
+from ..client.options import Options, Submission, unknown_option
 from ..client.submitting import SubmissionOutcome
 from ..errors import TaskmeshError, invalid
 from ..local_mesh import LocalMesh
@@ -296,7 +296,7 @@ def task(
     if isinstance(function, str):
         raise TypeError(f"pass the name as a keyword: @task(name={function!r})")
     for option in options.keys() - DjangoOptions.__annotations__.keys():
-        raise invalid(option, f"{UNKNOWN_OPTION}. For Celery's options, use shared_task")
+        raise unknown_option(option, ". For Celery's options, use shared_task")
 
     def declare(function: Callable[P, R]) -> DjangoTask[P, R]:
         settings = cast(Options, options), retry_on, soft_timeout

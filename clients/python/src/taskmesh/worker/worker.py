@@ -17,7 +17,7 @@ from importlib.metadata import version
 from typing import Literal
 
 from ..client.app import FALLBACK, App
-from ..client.options import as_sequence
+from ..client.options import as_sequence, defaults_of
 from ..errors import PROXY_LIMIT_HINT, invalid, is_retryable
 from ..gen.external_worker_service_pb2 import (
     ATTEMPT_ENDING_CAUSE_OVERDUE,
@@ -28,6 +28,7 @@ from ..gen.external_worker_service_pb2 import (
     WorkerWelcome,
     WorkResponse,
 )
+from ..gen.task_pb2 import TypeDefaultsList
 from ..gen.worker_service_pb2 import (
     Fallback,
     LeaseGrant,
@@ -95,7 +96,7 @@ class Worker:
     """Runs an application's tasks.
 
     :param concurrency: maximum concurrent tasks
-    :param queues: queues to serve; default: all
+    :param queues: queues to serve; default: all but those in which another application declares the task
     :param name: shown in worker lists and task history
     :param labels: matched against a task's `requires`
     :param stop_grace: seconds that handlers get to finish at shutdown
@@ -147,6 +148,8 @@ class Worker:
                 raise invalid(field, 'requires pool="process" (--pool process)')
         self._app = app
         self._stop_grace_seconds = seconds_of(stop_grace)
+        declared = [task for task in app.tasks.values() if task.name in types]
+        defaults = [defaults_of(one.name, one.options) for one in declared if one.name != FALLBACK]
         #: The template of every hello message.
         self._registration = ExternalWorkerHello(
             name=name,
@@ -161,6 +164,7 @@ class Worker:
             long_lease_ms=round((lease or 0) * 1000),
             prefetch=MAX_TASKS if prefetch else None,
             fallback=Fallback(except_prefix=BULLMQ_TYPE_PREFIX) if FALLBACK in types else None,
+            defaults=TypeDefaultsList(items=defaults),
         )
         self._is_paused = self._is_stopping = False
         #: Whether the concurrency was lowered. The leader may still assign to the removed slots.
