@@ -1,15 +1,10 @@
 // Submits tasks from any process to the mesh of `npm start`, and awaits their results.
-import { connect, defineTasks, task, TaskFailedError } from "taskmesh/client";
+import { connect, TaskFailedError } from "taskmesh/client";
 
-const tasks = defineTasks({
-  process: task<string, { output: string }>(),
-  fail: task<{ times: number }>(),
-});
-
-const client = await connect({ tasks });
+const client = await connect();
 
 const greeting = await client.submit("process", "Hello World", { priority: "high" });
-const { output } = await greeting.result({ timeoutMs: 10_000 });
+const { output } = (await greeting.result({ timeoutMs: 10_000 })) as { output: string };
 console.log(output);
 
 const failing = await client.submit("fail", { times: 5 }, { maxAttempts: 1 });

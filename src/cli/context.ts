@@ -18,7 +18,6 @@ import { connectionOf, withConnectionString } from "./connect/named-mesh.js";
 import { withLocalRedisPassword } from "../launcher/redis/redis-password.js";
 import { withProgress } from "./terminal/progress.js";
 import { DURATION_RULE, parseDurationMs } from "../contract/input/duration.js";
-import { markIfUnused } from "../platform/config/new-mesh.js";
 import type { TaskPage } from "../contract/resources/responses.js";
 
 /** Options that every command has. */
@@ -81,13 +80,11 @@ export function clientCommand(name: string, description: string): CliCommand {
 export function configOf(
   options: CommonOptions & { readonly connectionString?: unknown },
   flags: readonly Override[] = [],
-  { mayBeRemote = true } = {},
 ): LoadedConfig & { readonly config: ClientConfig } {
   const { config: file, connectionString: text } = options;
   const loaded = loadConfig({
     file,
     flags,
-    mayBeRemote,
     allowsUnknownVariables: true,
     onWarning: warnOnce,
   });
@@ -102,18 +99,12 @@ export function configOf(
 export function serverConfigOf(
   options: CommonOptions,
   flags: readonly Override[] = [],
+  { isLocal = false } = {},
 ): LoadedConfig {
   // A child of `up` would repeat the warnings of its parent.
   const onWarning = process.send === undefined ? warnOnce : undefined;
-  const loaded = loadConfig({ file: options.config, flags, onWarning });
+  const loaded = loadConfig({ file: options.config, flags, isLocal, onWarning });
   return { ...loaded, config: withLocalRedisPassword(loaded.config) };
-}
-
-/** Like `serverConfigOf`, for a command that may create the data directory. */
-export function storingConfigOf(options: CommonOptions, flags: readonly Override[]): LoadedConfig {
-  const loaded = serverConfigOf(options, flags);
-  if (loaded.isNewMesh) markIfUnused(loaded.config.nodes.dataDir);
-  return loaded;
 }
 
 /** The override of a setting such as "nodes.id" by a flag. Empty if the flag was not given. */

@@ -48,7 +48,7 @@ export type QueueErrorCode =
   | "events_gone"
   /** The call arrived after its expiry, in log time, and had no effect. */
   | "expired"
-  /** The idempotency key was already used for a different request. */
+  /** The idempotency key, or the name or ID of an event, was already used for a different request. */
   | "key_reused"
   /** The response was lost, so the call may have succeeded. Retry with the same idempotency key. */
   | "outcome_unknown";

@@ -44,9 +44,9 @@ export function retainedLimitsText(limits: { maxCount: number } & Limits<"maxAge
   return `at most ${age}${maxCount.toLocaleString("en")} tasks`;
 }
 
-/** The warnings of a response to `POST /tasks`, including one for `differs`. */
-export function submissionWarnings({ differs, warnings = [] }: SubmittedTaskJson): string[] {
-  if (differs === undefined) return [...warnings];
+/** Says so if a key has returned a task that differs from the submission. */
+export function submissionWarnings({ differs }: SubmittedTaskJson): string[] {
+  if (differs === undefined) return [];
   const fields = new Intl.ListFormat("en").format(differs);
-  return [`the key returned an existing task, which differs in ${fields}`, ...warnings];
+  return [`the key returned an existing task, which differs in ${fields}`];
 }

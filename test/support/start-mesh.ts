@@ -7,6 +7,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { withToken } from "../../src/security/access/token-credentials.js";
 import { ClientPool, type PeerClients } from "../../src/rpc/transport/client-pool.js";
+import { withLocalDefaults } from "../../src/platform/config/load.js";
 import { type Config, configSchema } from "../../src/platform/config/schema.js";
 import { type RunningGateway, startGateway } from "../../src/gateway/gateway.js";
 import { SubmitTaskRequest, type SubmitTaskResponse } from "../../src/gen/mesh/v1/task_service.js";
@@ -124,22 +125,24 @@ export class TestMesh {
         (baseFetch) => tokens?.fetch(baseFetch) ?? baseFetch,
       ),
     );
-    this.config = configSchema.parse({
-      mesh: options.name ?? "test",
-      chaos: { enabled: true, ...options.chaos },
-      redis: options.redis?.settings ?? { url: redis.url },
-      nodes: { count: options.nodes ?? 3, dataDir: this.#folder, ...options.membership },
-      gateway: { port: gatewayPort, retryForMs: 2_000, ...options.gateway },
-      tls: certificates === undefined ? {} : { folder: certificates.folder },
-      access: { ...tokens?.access, ...options.access },
-      encryption: options.encryption ?? {},
-      raft: { tickMs: 20, ...options.raft },
-      backups: options.backups ?? {},
-      retries: options.retries ?? {},
-      retention: options.retention ?? {},
-      tasks: options.tasks ?? {},
-      worker: { leaseMs: LEASE_MS, stopGraceMs: 0, ...options.worker },
-    });
+    this.config = configSchema.parse(
+      withLocalDefaults({
+        mesh: options.name ?? "test",
+        chaos: { enabled: true, ...options.chaos },
+        redis: options.redis?.settings ?? { url: redis.url },
+        nodes: { count: options.nodes ?? 3, dataDir: this.#folder, ...options.membership },
+        gateway: { port: gatewayPort, retryForMs: 2_000, ...options.gateway },
+        tls: certificates === undefined ? {} : { folder: certificates.folder },
+        access: { ...tokens?.access, ...options.access },
+        encryption: options.encryption ?? {},
+        raft: { tickMs: 20, ...options.raft },
+        backups: options.backups ?? {},
+        retries: options.retries ?? {},
+        retention: options.retention ?? {},
+        tasks: options.tasks ?? {},
+        worker: { leaseMs: LEASE_MS, stopGraceMs: 0, ...options.worker },
+      }),
+    );
   }
 
   static async start(options: MeshOptions = {}): Promise<TestMesh> {

@@ -63,6 +63,8 @@ export function submissionsLeader(
       submit: commit,
     },
     flowControl: new FlowController({ monotonicMs: () => 0, redisLagMs: () => 0 }),
+    declarations: { withDefaults: (request) => request },
+    onAccepted: () => undefined,
     admission: { admitWrite: () => undefined },
     committedLog: { appliedIndex: () => index },
     reader: {

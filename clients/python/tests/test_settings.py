@@ -9,7 +9,8 @@ import pytest
 from conftest import eventually
 from handlers import app
 
-from taskmesh import PerKey, Queue, Rate, RefusedError, TaskInfo
+from taskmesh import App, PerKey, Queue, Rate, RefusedError, TaskInfo, Worker
+from taskmesh.testing import TemporaryMesh
 
 pytestmark = pytest.mark.usefixtures("worker")
 
@@ -40,7 +41,11 @@ def test_a_queue_is_limited_paused_and_resumed() -> None:
     assert not asyncio.run(app.queues.aresume(name)).paused
     assert handle.result(timeout=60) == 2
     assert name in [queue.name for queue in app.queues.list()]
-    assert app.queues.limit(name).concurrency is None
+    kept = app.queues.limit(name, weight=3)
+    assert (kept.concurrency, kept.rate) == (3, Rate(10, per=2.0, burst=1))
+    assert app.queues.limit(name, concurrency=None).concurrency is None
+    with pytest.raises(RefusedError, match="remove one with None"):
+        app.queues.limit(name)
     with pytest.raises(RefusedError, match="weight") as rejection:
         app.queues.limit(name, weight=1_001)
     assert rejection.value.field == "weight"
@@ -136,6 +141,7 @@ def test_per_key_limits_stay_until_they_are_removed() -> None:
 
     assert app.queues.limit(name, per_key=rule).per_key == rule
     assert app.queues.limit(name, concurrency=3).per_key == rule
+    assert app.queues.limit(name, per_key=PerKey(rate=None)).per_key == PerKey(1, None, True)
     assert asyncio.run(app.queues.alimit(name, per_key=PerKey())).per_key is None
     for bad, field in [
         (PerKey(concurrency=2, ordered=True), "perKey.concurrency"),
@@ -153,6 +159,35 @@ def test_the_wait_for_a_worker_is_kept_until_it_is_reset() -> None:
     assert app.queues.limit(name, worker_wait=600).worker_wait == 600
     assert app.queues.limit(name, concurrency=3).worker_wait == 600
     assert app.queues.limit(name, worker_wait=0).worker_wait is None
+
+
+def test_an_empty_list_selects_nothing() -> None:
+    handle = app.submit("add", {"a": 1}, delay=3_600)
+
+    assert list(app.watch(ids=[]).ready()) == list(app.list(queue=[])) == []
+    assert app.cancel_many(status="scheduled", type=[]) == app.cancel_many(ids=set()) == 0
+    assert app.cancel_many(all=True, dry_run=True) > 0
+    for call in (app.list, app.watch, app.cancel_many):
+        with pytest.raises(RefusedError, match="queue is empty"):
+            call(queue="")
+    with pytest.raises(RefusedError, match="queues is empty"):
+        Worker(app, queues=[])
+    assert handle.cancel().status == "cancelled"
+
+
+def test_two_applications_declare_and_run_their_own_task(taskmesh_mesh: TemporaryMesh) -> None:
+    name, queues = new_name(), ("shop", "blog")
+    shop, blog = apps = [App() for _ in queues]
+    for one, queue in zip(apps, queues, strict=True):
+        one.task(name=name, queue=queue, max_attempts=1)(lambda queue=queue: queue)
+    with pytest.raises(RefusedError, match="did you mean max_attempts"):
+        shop.task(attempts=1)
+
+    with taskmesh_mesh.run(shop), taskmesh_mesh.run(blog):
+        other = App(taskmesh_mesh.nodes)
+        handles = [other.submit(name, queue=queue) for queue in queues * 10]
+        assert [handle.result(timeout=60) for handle in handles] == [*queues] * 10
+        assert handles[0].info().max_attempts == 1
 
 
 def test_a_key_reaches_handlers_lists_and_schedules() -> None:

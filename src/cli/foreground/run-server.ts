@@ -1,7 +1,7 @@
 // Implements `taskmesh server`, which runs one machine of a mesh until it is stopped.
 import { endpointOf } from "../../platform/redis/endpoint.js";
 import { gatewayUrl } from "../../tooling/local-addresses.js";
-import { type CommonOptions, flagOverride, storingConfigOf } from "../context.js";
+import { type CommonOptions, flagOverride, serverConfigOf } from "../context.js";
 import { usageError } from "../../tooling/exit.js";
 import { MeshLauncher } from "../../launcher/mesh/mesh-launcher.js";
 import { type PortClaim, portClaims } from "../../launcher/mesh/ports.js";
@@ -15,7 +15,7 @@ export interface ServerOptions extends CommonOptions {
 }
 
 export async function server(options: ServerOptions): Promise<void> {
-  const { config, file } = storingConfigOf(
+  const { config, file } = serverConfigOf(
     options,
     flagOverride("--data", "nodes.dataDir", options.data),
   );

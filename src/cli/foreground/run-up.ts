@@ -12,7 +12,6 @@ import { MeshLauncher, meshAddresses } from "../../launcher/mesh/mesh-launcher.j
 import { ModuleWatch } from "../../launcher/mesh/module-watch.js";
 import { launcherLogger, report, runUntilStopped } from "./run-launcher.js";
 import { portClaims } from "../../launcher/mesh/ports.js";
-import { markIfUnused } from "../../platform/config/new-mesh.js";
 
 /** More nodes than this are shown as a range. */
 const MAX_NODES_SHOWN = 5;
@@ -29,17 +28,19 @@ export interface UpOptions extends CommonOptions {
 
 export async function up(options: UpOptions): Promise<void> {
   const count = /^\d+$/.test(options.nodes ?? "") ? Number(options.nodes) : options.nodes;
-  const { config, file } = serverConfigOf(options, [
-    ...flagOverride("--nodes", "nodes.count", count),
-    ...flagOverride("--data", "nodes.dataDir", options.data),
-  ]);
+  const { config, file } = serverConfigOf(
+    options,
+    [
+      ...flagOverride("--nodes", "nodes.count", count),
+      ...flagOverride("--data", "nodes.dataDir", options.data),
+    ],
+    { isLocal: true },
+  );
   const { handlers } = config.worker;
   if (options.watch === true && handlers === undefined) {
     throw usageError(NOTHING_TO_WATCH);
   }
   await rejectForeignMesh(config);
-  // Every node is in this directory, so the mesh is new whatever config it has. The nodes read the marker.
-  markIfUnused(config.nodes.dataDir);
   const logger = launcherLogger(config, "up");
   const { restart } = options;
   const launcher = new MeshLauncher({ config, file, restart, logger, report });

@@ -34,7 +34,11 @@ export async function runTemporaryMesh(
     JSON.stringify({ log: { level: "warn" }, worker: { stopGraceMs: 0 } }),
   );
   const env = await isolatedEnvironment(directory, count);
-  const { config, file } = loadConfig({ file: configFile ?? defaultConfigFile, env });
+  const { config, file } = loadConfig({
+    file: configFile ?? defaultConfigFile,
+    env,
+    isLocal: true,
+  });
   if (endpointOf(config) !== undefined) {
     throw usageError(`--temporary starts its own Redis; remove the Redis address from ${file}`);
   }

@@ -77,7 +77,7 @@ export class ScenarioMesh {
     const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-scenario-"));
     const file = path.join(folder, CONFIG_FILE);
     writeFileSync(file, JSON.stringify(settingsOf(spec, firstPort)));
-    const { config } = loadConfig({ file, env: {}, cwd: folder });
+    const { config } = loadConfig({ file, env: {}, cwd: folder, isLocal: true });
     const token = spec.secured === true ? await secureMesh(config, spec) : undefined;
     const gateway = gatewayClient(
       gatewayUrl(config),

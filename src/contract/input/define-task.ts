@@ -221,7 +221,10 @@ function checkDuration(field: string, ms: number): void {
 }
 
 /** Returns undefined for mesh scope. */
-function checkedKeyScope(request: SubmitTaskRequest, defaults: SubmissionDefaults): KeyScope | undefined {
+function checkedKeyScope(
+  request: SubmitTaskRequest,
+  defaults: SubmissionDefaults,
+): KeyScope | undefined {
   const hasKey = request.uniqueKey !== "" || request.idempotencyKey !== "";
   const scope = request.keyScope || (hasKey ? defaults.keyScope?.(request) : undefined);
   if (scope === undefined || scope === KeyScope.MESH) return undefined;

@@ -24,7 +24,12 @@ export function unknownOptionRule(name: string, valid: readonly string[]): strin
 }
 
 /** @throws TypeError */
-export function rejectUnknownOptions(caller: string, options: object, valid: readonly string[]): void {
+export function rejectUnknownOptions(
+  caller: string,
+  options: object,
+  valid: readonly string[],
+): void {
   const name = Object.keys(options).find((one) => !valid.includes(one));
-  if (name !== undefined) throw new TypeError(`${caller}: ${name} ${unknownOptionRule(name, valid)}`);
+  if (name !== undefined)
+    throw new TypeError(`${caller}: ${name} ${unknownOptionRule(name, valid)}`);
 }

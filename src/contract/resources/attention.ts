@@ -23,6 +23,7 @@ export const PROBLEM_KINDS = [
   "no-worker",
   "growing-backlog",
   "failed-undo",
+  "dead-letter-limit",
   "new-errors",
   "failing-queue",
   "failing-schedule",
@@ -35,7 +36,7 @@ export type ProblemKind = (typeof PROBLEM_KINDS)[number];
 const PROBLEM = table<WorkProblem>()({
   kind: literal(...PROBLEM_KINDS).from(({ kind }) => kind as ProblemKind),
   message: text.example('queue mail has no worker for type "send": 747 tasks pending'),
-  queue: text.describe("Empty for `overdue-backup`.").example("mail"),
+  queue: text.describe("Empty for `dead-letter-limit` and `overdue-backup`.").example("mail"),
   type: textOrNull.example("send"),
   count: count.describe("The tasks, attempts or runs that the message refers to.").example(747),
   since: time.nullable().from((problem) => problem.sinceMs),

@@ -98,6 +98,8 @@ export const LIMIT_PATHS: readonly string[] = [
   ...["retention.completedCount", "retention.deadCount"],
 ];
 
+export const NO_CHANGE_RULE = "must set a limit, or remove one with null: omitted limits stay";
+
 /** The limits that `input` sets or removes, as `LimitQueueRequest.only`. */
 export function limitPathsOf(input: LimitsInput): string {
   const pathsOf = (fields: object, prefix: string): string[] =>
@@ -109,7 +111,7 @@ export function limitPathsOf(input: LimitsInput): string {
   return pathsOf(input, "").join();
 }
 
-/** Encodes limits from HTTP, the SDK or the config. The last three are kept if omitted, and removed by null. */
+/** Encodes limits from HTTP, the SDK or the config. */
 export function wireLimits({
   concurrency,
   rate,
@@ -132,8 +134,6 @@ export function wireLimits({
     };
   }
   if (retention !== undefined) {
-    // Without a weight, a request that removes a limit would look like one that sets only the retention.
-    if ([concurrency, rate, weight].some((limit) => limit !== undefined)) limits.weight ||= 1;
     limits.retention = {
       completedMs: retention?.completedMs ?? undefined,
       deadMs: retention?.deadMs ?? undefined,
@@ -147,19 +147,6 @@ export function wireLimits({
 /** An empty rule removes the retention of a queue. */
 export function hasRetention(rule: QueueRetention | undefined): boolean {
   return rule !== undefined && Object.values(rule).some((value) => value !== undefined);
-}
-
-/** A retention-only change keeps the queue's other limits. */
-export function isRetentionOnly({
-  concurrency,
-  rate,
-  weight,
-  perKey,
-  retention,
-}: QueueLimits): boolean {
-  const setsOtherLimits =
-    concurrency > 0 || weight > 0 || rate !== undefined || perKey !== undefined;
-  return retention !== undefined && !setsOtherLimits;
 }
 
 /** Covers 100 ms at the rate limit, because the log is written in batches. */

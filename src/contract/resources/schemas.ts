@@ -97,13 +97,8 @@ const differs = z
   )
   .optional();
 
-const warnings = z
-  .array(z.string())
-  .describe("Accepted input that is probably a mistake.")
-  .optional();
-
 export const submittedTask = taskWith(
-  { durability, differs, warnings },
+  { durability, differs },
   { durability: { level: "quorum", index: 41 } },
 );
 

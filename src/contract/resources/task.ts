@@ -218,10 +218,16 @@ const RETENTION = table<TaskRetention>()({
 const KEY_SCOPE = literal("type", "queue", "mesh")
   .describe("Which tasks share its unique or idempotency key.")
   .optional()
-  .from(({ keyScope, uniqueKey, idempotencyKey }: Pick<Task, "keyScope" | "uniqueKey" | "idempotencyKey">) => {
-    if (keyScope !== undefined) return keyScope === KeyScope.QUEUE ? "queue" : "type";
-    return uniqueKey === "" && idempotencyKey === "" ? undefined : "mesh";
-  });
+  .from(
+    ({
+      keyScope,
+      uniqueKey,
+      idempotencyKey,
+    }: Pick<Task, "keyScope" | "uniqueKey" | "idempotencyKey">) => {
+      if (keyScope !== undefined) return keyScope === KeyScope.QUEUE ? "queue" : "type";
+      return uniqueKey === "" && idempotencyKey === "" ? undefined : "mesh";
+    },
+  );
 
 /** Why a task is scheduled. */
 export const WAIT_REASONS = [

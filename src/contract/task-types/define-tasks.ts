@@ -84,7 +84,9 @@ export function defineTasks<const Types extends TaskTypes>(types: Types): Types 
   for (const [name, type] of Object.entries(types)) {
     const option = DEFAULTABLE_OPTIONS.find((one) => one in type && type.defaults === undefined);
     if (option !== undefined)
-      throw new TypeError(`defineTasks(): wrap the options of "${name}" in task(), or ${option} has no effect`);
+      throw new TypeError(
+        `defineTasks(): wrap the options of "${name}" in task(), or ${option} has no effect`,
+      );
   }
   return types;
 }

@@ -1,4 +1,4 @@
-// Process warnings for mistakes that cannot be errors, because released programs may contain them.
+// Process warnings about steps and children.
 
 /** Paths may contain IDs, so the number of distinct warnings needs a limit. */
 const MAX_WARNINGS = 100;

@@ -181,7 +181,8 @@ class Phase {
 
   constructor(label: string, action: BulkAction, { filter, descendants }: BulkTarget, send: Send) {
     this.#label = label;
-    this.#body = { action, filter: { ...filter, id: undefined }, descendants };
+    // The operator confirms the number of tasks, whatever the filter is.
+    this.#body = { action, filter: { ...filter, id: undefined }, all: true, descendants };
     this.#send = send;
   }
 

@@ -11,7 +11,10 @@ import {
   deadLetterJson,
   pageSuffixJson,
 } from "../../contract/resources/task.js";
-import type { DeadLetterSelection } from "../../gen/mesh/v1/task_service.js";
+import type {
+  DeadLetterSelection,
+  RetryDeadLettersResponse,
+} from "../../gen/mesh/v1/task_service.js";
 import { invalidField } from "../http/problem.js";
 import { validated } from "../http/validated.js";
 import { name, pageLimit, pageQuery, plainText, intBetween } from "../schemas/query-schema.js";
@@ -28,7 +31,8 @@ import type { Section } from "./endpoint.js";
 
 const MAX_SELECTED = 1_000;
 
-const ids = z.array(z.string().min(1).max(64)).min(1).max(MAX_SELECTED);
+const NOTHING: RetryDeadLettersResponse = { ids: [], more: false };
+const ids = z.array(z.string().min(1).max(64)).max(MAX_SELECTED);
 const filter = {
   type: plainText(SUBMISSION_LIMITS.typeLength).optional(),
   queue: name.optional(),
@@ -60,13 +64,14 @@ const deadLetterQuery = z.strictObject({
  * Combines the query and the body, because ignoring either would select too many tasks.
  * @throws HttpProblem 422 naming every invalid field
  */
-function selectionFrom({ query, body }: FastifyRequest): DeadLetterSelection {
+function selectionFrom({ query, body }: FastifyRequest): DeadLetterSelection | undefined {
   const inQuery = validated(deadLetterQuery, query);
   const parsed = { ...inQuery, ...validated(deadLetterBody, body ?? {}) };
   for (const [field, value] of Object.entries(inQuery)) {
     if (!isDeepStrictEqual(value, Reflect.get(parsed, field)))
       throw invalidField(field, "differs between the query and the body: send it once");
   }
+  if (parsed.ids?.length === 0) return undefined;
   const { ids: selectedIds = [], type = "", queue = "", jobName, limit = 0 } = parsed;
   return { ids: selectedIds, type, queue, jobName, limit, cursor: parsed.cursor ?? undefined };
 }
@@ -131,7 +136,7 @@ export const deadLetterSection = {
       errors: ["invalid_cursor", "not_upgraded"],
       handle: async ({ rpc, request }) => {
         const selection = selectionFrom(request);
-        const { ids, more, nextCursor = null } = await rpc({ selection });
+        const { ids, more, nextCursor = null } = selection ? await rpc({ selection }) : NOTHING;
         return { retried: ids.length, ids, more, nextCursor };
       },
     },
@@ -149,7 +154,7 @@ export const deadLetterSection = {
       errors: ["invalid_cursor", "not_upgraded"],
       handle: async ({ rpc, request }) => {
         const selection = selectionFrom(request);
-        const { ids, more, nextCursor = null } = await rpc({ selection });
+        const { ids, more, nextCursor = null } = selection ? await rpc({ selection }) : NOTHING;
         return { dropped: ids.length, ids, more, nextCursor };
       },
     },

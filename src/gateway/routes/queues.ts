@@ -1,15 +1,35 @@
 // /queues: the settings and task counts of named queues.
 import { namedPageQuery } from "../schemas/query-schema.js";
-import { QUEUE, wireLimits, limitPathsOf } from "../../contract/resources/queue.js";
-import { queueLimits, queueUpdate } from "../schemas/queue-schema.js";
+import { QUEUE, wireLimits, limitPathsOf, NO_CHANGE_RULE } from "../../contract/resources/queue.js";
+import { queueLimits } from "../schemas/queue-schema.js";
 import { operationOf } from "../http/idempotency.js";
 import { requireBody } from "../http/request-body.js";
 import { invalidField } from "../http/problem.js";
 import { z } from "zod";
 import type { QueuePage, SchemaKeys } from "../../contract/resources/responses.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
-import type { Call, Section } from "./endpoint.js";
+import type { Call, Endpoint, Section } from "./endpoint.js";
 import { validated, requireSameName } from "../http/validated.js";
+
+const LIMITS_ENDPOINT = {
+  description:
+    "Omitted limits stay, also within `perKey` and `retention`. Send null to remove one.",
+  errors: ["not_upgraded"],
+  body: {
+    schema: queueLimits,
+    examples: {
+      "Three at a time, ten per second": {
+        concurrency: 3,
+        rate: { count: 10, perMs: 1_000 },
+        weight: 2,
+      },
+      "Two at a time per key": { perKey: { concurrency: 2 } },
+      "No rate limit": { rate: null },
+    },
+  },
+  response: ({ queue }) => queue,
+  handle: changeLimits,
+} satisfies Omit<Endpoint<"updateQueue">, "summary">;
 
 export const queueSection = {
   title: "Queues",
@@ -32,55 +52,8 @@ export const queueSection = {
       response: ({ queue }) => queue,
       handle: callByName,
     },
-    limitQueue: {
-      summary: "Set queue limits",
-      description:
-        "Omitted limits are removed, except `perKey`, `retention` and `workerWaitMs`: send null to remove them. `retention` alone changes nothing else.",
-      errors: ["not_upgraded"],
-      body: {
-        schema: queueLimits,
-        examples: {
-          "Three at a time, ten per second": {
-            concurrency: 3,
-            rate: { count: 10, perMs: 1_000 },
-            weight: 2,
-          },
-          "Two at a time per key": { perKey: { concurrency: 2 } },
-          "No limits": { perKey: null },
-        },
-      },
-      response: ({ queue }) => queue,
-      handle: async ({ rpc, mesh, request, params: { name } }) => {
-        requireBody(request.body, "a JSON object");
-        const { paused, name: nameInBody, ...limits } = validated(queueLimits, request.body);
-        requireSameName(name, nameInBody);
-        if (typeof paused === "boolean") {
-          const { queue } = await mesh.call("getQueue", { name });
-          if (paused !== requirePresent(queue).controls?.paused) {
-            const message = `cannot be changed here: use POST /queues/${name}/${paused ? "pause" : "resume"}`;
-            throw invalidField("paused", message);
-          }
-        }
-        const { queue } = await rpc({ name, limits: wireLimits(limits) });
-        return QUEUE.value(requirePresent(queue));
-      },
-    },
-    updateQueue: {
-      summary: "Change some queue limits",
-      description:
-        "Omitted limits are kept, also within `perKey` and `retention`. Send null to remove one.",
-      errors: ["not_upgraded"],
-      body: { schema: queueUpdate, examples: { "Five at a time": { concurrency: 5 } } },
-      response: ({ queue }) => queue,
-      handle: async ({ mesh, request, params: { name } }) => {
-        requireBody(request.body, "a JSON object");
-        const limits = validated(queueUpdate, request.body);
-        const only = limitPathsOf(limits);
-        const update = { name, limits: wireLimits(limits), only, operation: operationOf(request) };
-        const { queue } = await mesh.call(only === "" ? "getQueue" : "limitQueue", update);
-        return QUEUE.value(requirePresent(queue));
-      },
-    },
+    limitQueue: { ...LIMITS_ENDPOINT, summary: "Change a queue's limits" },
+    updateQueue: { ...LIMITS_ENDPOINT, summary: "Change a queue's limits, as PUT does" },
     pauseQueue: {
       summary: "Pause a queue",
       description: "No new tasks start; running tasks continue.",
@@ -94,6 +67,34 @@ export const queueSection = {
     },
   },
 } satisfies Section;
+
+async function changeLimits({
+  mesh,
+  request,
+  params: { name },
+}: Pick<Call<"updateQueue">, "mesh" | "request" | "params">) {
+  requireBody(request.body, "a JSON object");
+  const {
+    paused,
+    name: nameInBody,
+    counts,
+    pausedByCopy,
+    ...fields
+  } = validated(queueLimits, request.body);
+  requireSameName(name, nameInBody);
+  if (typeof paused === "boolean") {
+    const { queue } = await mesh.call("getQueue", { name });
+    if (paused !== requirePresent(queue).controls?.paused) {
+      const message = `cannot be changed here: use POST /queues/${name}/${paused ? "pause" : "resume"}`;
+      throw invalidField("paused", message);
+    }
+  }
+  const only = limitPathsOf(fields);
+  if (only === "") throw invalidField("body", NO_CHANGE_RULE);
+  const change = { name, limits: wireLimits(fields), only, operation: operationOf(request) };
+  const { queue } = await mesh.call("limitQueue", change);
+  return QUEUE.value(requirePresent(queue));
+}
 
 async function callByName({ rpc, params }: Call<"getQueue" | "pauseQueue" | "resumeQueue">) {
   const { queue } = await rpc({ name: params.name });

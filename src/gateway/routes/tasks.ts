@@ -45,8 +45,13 @@ import { pathPrefix } from "../http/public-address.js";
 import { z } from "zod";
 import type { TaskPage, SchemaKeys } from "../../contract/resources/responses.js";
 import { TaskRelation } from "../../gen/mesh/v1/task_family.js";
-import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
-import { DEPENDENTS_RULE, DESCENDANTS_RULE } from "../../contract/input/bulk-actions.js";
+import { PreviewTasksResponse, TaskAction } from "../../gen/mesh/v1/task_selection.js";
+import {
+  DEPENDENTS_RULE,
+  DESCENDANTS_RULE,
+  EMPTY_FILTER_RULE,
+  selectsNothing,
+} from "../../contract/input/bulk-actions.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import type { Call, Section } from "./endpoint.js";
@@ -63,8 +68,9 @@ const actionByName = {
 /** The body of POST /tasks/actions/preview. Selectors reject null: ignoring one would change more tasks. */
 const previewBody = z.strictObject({
   action: z.enum(Object.keys(actionByName) as [keyof typeof actionByName]),
-  ids: z.array(z.string().min(1).max(64)).min(1).max(SEARCH_LIMITS.ids).optional(),
+  ids: z.array(z.string().min(1).max(64)).max(SEARCH_LIMITS.ids).optional(),
   filter: filterBody.optional(),
+  all: z.boolean().describe("Required to select every task.").optional(),
   descendants: z
     .boolean()
     .describe("With `cancel`: also cancel the unfinished descendants of each task.")
@@ -89,10 +95,7 @@ const taskActionBody = previewBody.extend({
 });
 
 const eventQuery = z.strictObject({
-  eventId: z
-    .string()
-    .describe("Queues the event behind earlier ones of its name. A repeated ID is ignored.")
-    .optional(),
+  eventId: z.string().describe("Queues the event behind earlier ones of its name.").optional(),
 });
 const stepsQuery = z.strictObject({
   cursor: pageQuery.cursor,
@@ -239,14 +242,17 @@ export const taskSection = {
       errors: ["invalid_cursor", "not_upgraded"],
       handle: async ({ rpc, request }) => {
         requireBody(request.body, "a JSON object");
-        const page = await rpc(selectionFrom(validated(previewBody, request.body)));
+        const selection = selectionFrom(validated(previewBody, request.body));
+        const page = selection
+          ? await rpc(selection)
+          : PreviewTasksResponse.decode(new Uint8Array());
         return { ...page, nextCursor: page.nextCursor || null };
       },
     },
     changeTasks: {
       summary: "Retry, cancel or delete many tasks",
       description:
-        "Select tasks by `ids`, `filter` or both. Each call handles up to 1,000; pass `nextCursor` to continue. " +
+        "Select tasks by `ids`, `filter` or both, or with `all`. Each call handles up to 1,000; pass `nextCursor` to continue. " +
         "`delete` removes any finished task, and `drop` only dead ones.",
       body: {
         schema: taskActionBody,
@@ -324,7 +330,7 @@ export const taskSection = {
       summary: "Send an event to a task",
       description:
         "The body is the event's value: any JSON, or null if empty. An event that arrives before " +
-        "the wait is kept. Without `eventId`, the first event of a name wins. Resending is safe.",
+        "the wait is kept. Resending is safe, and another value needs its own `eventId`.",
       query: eventQuery,
       body: {
         schema: z.unknown(),
@@ -333,7 +339,14 @@ export const taskSection = {
       },
       response: () =>
         z.object({ created: z.boolean().describe("False if the task already had this event.") }),
-      errors: ["not_found", "already_ended", "too_many_items", "outcome_unknown", "not_upgraded"],
+      errors: [
+        "not_found",
+        "already_ended",
+        "key_reused",
+        "too_many_items",
+        "outcome_unknown",
+        "not_upgraded",
+      ],
       handle: ({ rpc, params, request }) =>
         rpc({
           id: params.id,
@@ -424,11 +437,11 @@ export const taskSection = {
   },
 } satisfies Section;
 
+/** Undefined if it selects nothing. */
 function selectionFrom(parsed: z.output<typeof previewBody>) {
-  const { ids, descendants, dependents, asOfMs } = parsed;
-  if (ids === undefined && parsed.filter === undefined) {
-    throw invalidField("filter", "send ids or a filter; {} matches every task");
-  }
+  const { ids, all, descendants, dependents, asOfMs } = parsed;
+  const selectors = [ids, ...Object.values(parsed.filter ?? {})].filter((one) => one !== undefined);
+  if (selectors.length === 0 && all !== true) throw invalidField("filter", EMPTY_FILTER_RULE);
   if (ids !== undefined && parsed.filter?.id !== undefined) {
     throw invalidField("ids", "cannot be combined with filter.id: choose one");
   }
@@ -438,6 +451,7 @@ function selectionFrom(parsed: z.output<typeof previewBody>) {
   if (dependents === true && parsed.action !== "retry") {
     throw invalidField("dependents", DEPENDENTS_RULE);
   }
+  if (selectsNothing(selectors)) return undefined;
   const action = actionByName[parsed.action];
   const filter = filterOf(parsed.filter ?? {}, ids);
   return { action, filter, cursor: parsed.cursor ?? "", descendants, dependents, asOfMs };
@@ -447,6 +461,7 @@ async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise
   requireBody(request.body, "a JSON object");
   const { dryRun, limit = 0, ...parsed } = validated(taskActionBody, request.body);
   const selection = selectionFrom(parsed);
+  if (selection === undefined) return { count: 0, ids: dryRun ? undefined : [], nextCursor: null };
   if (dryRun === true) {
     if (parsed.asOfMs !== undefined)
       throw invalidField("asOfMs", "cannot be combined with dryRun: use a preview");
@@ -458,7 +473,7 @@ async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise
     });
     return { count, nextCursor: nextCursor || null, searched };
   }
-  const response = await rpc({ ...selection, limit });
+  const response = await rpc({ ...selection, limit, all: parsed.all });
   const { nextCursor, rollingBack } = response;
   return {
     count: response.ids.length,

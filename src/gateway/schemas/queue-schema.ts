@@ -32,7 +32,6 @@ const perKey = z
 
 const retainedTasks = intBetween(0, MAX.retainedTasks);
 
-/** The body of PUT /queues/{name}. */
 export const queueLimits = z.strictObject({
   concurrency: intBetween(1, MAX.concurrency)
     .describe("Maximum number of running tasks across the mesh.")
@@ -50,11 +49,7 @@ export const queueLimits = z.strictObject({
   weight: intBetween(1, MAX.weight)
     .describe("Share of task starts relative to other queues. Default 1.")
     .nullish(),
-  perKey: perKey
-    .describe(
-      "Limits for each `concurrencyKey`. Omit it to keep them, or send null to remove them.",
-    )
-    .nullish(),
+  perKey: perKey.describe("Limits for each `concurrencyKey`.").nullish(),
   retention: retention
     .extend({
       completedCount: retainedTasks.describe("Maximum number of completed tasks.").nullish(),
@@ -62,14 +57,10 @@ export const queueLimits = z.strictObject({
         .describe("Maximum number of dead tasks, and of cancelled tasks.")
         .nullish(),
     })
-    .describe(
-      "Applies to tasks submitted from now on. Omit it to keep it, or send null to remove it.",
-    )
+    .describe("Applies to tasks submitted from now on.")
     .nullish(),
   workerWaitMs: intBetween(1, MAX.workerWaitMs)
-    .describe(
-      "How long due tasks may have no worker before that is reported. Omit it to keep it, or send null for one minute.",
-    )
+    .describe("How long due tasks may have no worker before that is reported. Default: one minute.")
     .nullish(),
   name: repeatedName,
   paused: z
@@ -79,6 +70,3 @@ export const queueLimits = z.strictObject({
   pausedByCopy: ignoredField,
   counts: ignoredField,
 });
-
-/** The body of PATCH /queues/{name}. */
-export const queueUpdate = queueLimits.omit({ name: true, paused: true, counts: true });

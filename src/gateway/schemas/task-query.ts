@@ -20,7 +20,7 @@ const searchText = plainText(SEARCH_LIMITS.textLength);
 
 /** Accepts an array or comma-separated text. Errors name the field, not an index in it. */
 function listOf<T>(value: z.ZodType<T>, split = splitList, max: number = SEARCH_LIMITS.values) {
-  const list = z.array(value).min(1).max(max);
+  const list = z.array(value).max(max);
   return z
     .unknown()
     .transform((input, context) => {
@@ -68,7 +68,9 @@ const filterFields = {
   uniqueKey: key.describe("Find the tasks that have this unique key, finished or not.").optional(),
   debounceKey: key.describe("Find the tasks that have this debounce key.").optional(),
   idempotencyKey: key
-    .describe("Find the task that this key returns. A key that is scoped to its queue also needs `queue`.")
+    .describe(
+      "Find the task that this key returns. A key that is scoped to its queue also needs `queue`.",
+    )
     .optional(),
   parent: plainText(64).describe("Filter by the ID of the parent task.").optional(),
   from: pastTime

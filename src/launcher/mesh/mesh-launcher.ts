@@ -6,6 +6,7 @@ import type { SupervisorProblem } from "../../contract/fitness.js";
 import { parseHostPort } from "../../contract/input/host-port.js";
 import { hideSecrets } from "../../contract/input/secret-text.js";
 import { isAddressList } from "../../platform/config/environment.js";
+import { localEnvironment } from "../../platform/config/local-defaults.js";
 import type { Config } from "../../platform/config/schema.js";
 import {
   keyPrefix,
@@ -389,6 +390,7 @@ export class MeshLauncher {
         : {}),
       // For a node, this is the number of nodes that bootstrap the mesh together.
       [hasAddresses ? "TASKMESH_NODES_COUNT" : "TASKMESH_NODES"]: String(this.#initialMemberCount),
+      ...(this.#options.machine === undefined && localEnvironment(config)),
       TASKMESH_DATA: config.nodes.dataDir,
       TASKMESH_GRPC_PORT: String(config.nodes.grpcPort),
       TASKMESH_GATEWAY_PORT: String(config.gateway.port),

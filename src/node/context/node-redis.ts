@@ -115,7 +115,13 @@ export class NodeRedis {
     );
     this.#subscriber.followShardOf(this.#reader);
     const knownTypes = (): string[] => this.types?.names() ?? [];
-    const readerOptions = { redis: this.#reader.client, keys, keyring, knownTypes, pacer: new ReadPacer() };
+    const readerOptions = {
+      redis: this.#reader.client,
+      keys,
+      keyring,
+      knownTypes,
+      pacer: new ReadPacer(),
+    };
     this.reader = new TaskReader(readerOptions);
     this.operations = new OperationReader(readerOptions);
     this.queues = new QueueReader(readerOptions);

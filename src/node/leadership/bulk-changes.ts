@@ -16,7 +16,12 @@ import type { TaskReader } from "../../queue/redis/reader.js";
 import { decodeDeletePass, nextDeleteCursor } from "../../queue/redis/search/bulk-cursor.js";
 import type { IdPage } from "../../queue/redis/search/task-list.js";
 import type { RaftNode } from "../../raft/index.js";
-import { type ChangeableTasks, changeableBy, taskFilterOf } from "../reads/task-filter.js";
+import {
+  type ChangeableTasks,
+  changeableBy,
+  requireSelection,
+  taskFilterOf,
+} from "../reads/task-filter.js";
 import { toApiError } from "../reads/task-reads.js";
 import type { BulkEffect, SkipReason } from "../../contract/bulk-preview.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";
@@ -57,6 +62,7 @@ export class BulkChanges {
     const { action, operation, descendants = false, dependents = false } = request;
     const { leadership, changes, family, version } = this.#options;
     const { operations, recall } = leadership.requireLeader();
+    requireSelection(request);
     const changeable = selectionOf(request);
     const limit = request.limit === 0 ? SEARCH_LIMITS.ids : request.limit;
     requireThat(limit <= SEARCH_LIMITS.ids, "limit", `must be at most ${SEARCH_LIMITS.ids}`);

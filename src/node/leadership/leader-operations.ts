@@ -1,4 +1,5 @@
 // The leader's handlers for client calls: submissions, cancellations, retries and cluster administration.
+import { requireSameEvent } from "./repeated-events.js";
 import { QueueError } from "../../contract/errors.js";
 import type { GetAttentionResponse } from "../../gen/mesh/v1/attention.js";
 import {
@@ -66,7 +67,11 @@ export function leaderTaskOperations(
       );
       return { rejected, creditBytes: creditBytes(request.sender) };
     },
-    sendEvent: async (request) => leadership.requireLeader().steps.sendEvent(request),
+    sendEvent: async (request) => {
+      const response = await leadership.requireLeader().steps.sendEvent(request);
+      if (!response.created) await requireSameEvent(options.reader, request);
+      return response;
+    },
     bulk: new BulkChanges({ ...options, changes, family }),
   };
 }

@@ -1,4 +1,5 @@
 // Validates the task filter of a request and converts it for the Redis reader.
+import { EMPTY_FILTER_RULE } from "../../contract/input/bulk-actions.js";
 import { requireThat } from "../../contract/errors.js";
 import { requirePlausibleTime } from "../../contract/input/date-time.js";
 import { isName, isUlid, NAME_RULE } from "../../contract/input/identifiers.js";
@@ -8,6 +9,7 @@ import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import { WAIT_REASONS } from "../../contract/resources/task.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import {
+  type ChangeTasksRequest,
   TaskFilter as FilterMessage,
   TaskOrder,
   TaskAction,
@@ -129,7 +131,9 @@ const STATUSES_BY_ACTION = new Map<TaskAction, readonly TaskStatus[]>([
 export type ChangeableTasks = TaskFilter & { readonly statuses: readonly TaskStatus[] };
 
 /** @throws QueueError "invalid_field" */
-export function changeableBy(action: TaskAction, filter: TaskFilter): ChangeableTasks {
+export function changeableBy(action: TaskAction, requested: TaskFilter): ChangeableTasks {
+  // Erasing ada@example.com must spare nada@example.com. A caller that names the tasks has seen them.
+  const filter = { ...requested, isWholeText: (requested.ids ?? []).length === 0 };
   const applicable = STATUSES_BY_ACTION.get(action) ?? [];
   const actionRule = "must be one of mesh.v1.TaskAction: retry, cancel, drop or delete";
   requireThat(applicable.length > 0, "action", actionRule);
@@ -147,6 +151,12 @@ export function changeableBy(action: TaskAction, filter: TaskFilter): Changeable
     `matches no status that this action applies to: ${names}`,
   );
   return { ...filter, statuses: selected };
+}
+
+/** @throws QueueError "invalid_field" if a bulk action would change every task without `all` */
+export function requireSelection({ filter, all }: ChangeTasksRequest): void {
+  const isEmpty = filter === undefined || FilterMessage.encode(filter).finish().length === 0;
+  requireThat(all === true || !isEmpty, "filter", EMPTY_FILTER_RULE);
 }
 
 /**

@@ -11,7 +11,7 @@ import { ConfigError, type ConfigFault } from "./errors.js";
 import { explainIssue, type SourceOf, valueAt } from "./explain.js";
 import { JsonSyntaxError, parseJson, type Position } from "./json-source.js";
 import { type Config, configSchema, incompleteConfigSchema } from "./schema.js";
-import { hasRetentionMarker, isUnused, NEW_MESH_RETENTION } from "./new-mesh.js";
+import { LOCAL_DEFAULTS } from "./local-defaults.js";
 
 /** Name of the config file. */
 export const CONFIG_FILE = "cluster.config.json";
@@ -31,8 +31,8 @@ export interface LoadOptions {
   readonly isIncomplete?: boolean;
   /** Whether unknown TASKMESH_ variables are ignored, unless they look misspelled. Default: false. */
   readonly allowsUnknownVariables?: boolean;
-  /** Whether the mesh may be on other machines, so that an unused data directory does not make it new. */
-  readonly mayBeRemote?: boolean;
+  /** Whether to use the defaults of `taskmesh up`. Default: false. */
+  readonly isLocal?: boolean;
   /** Receives problems that do not prevent loading. */
   readonly onWarning?: ((warning: string) => void) | undefined;
 }
@@ -42,8 +42,6 @@ export interface LoadedConfig {
   readonly config: Config;
   /** The file that was read. Undefined if none was found. */
   readonly file: string | undefined;
-  /** Whether the mesh has the retention of a new one. Whoever creates its data directory calls `markIfUnused`. */
-  readonly isNewMesh: boolean;
   /** Returns the source of a setting's value. */
   readonly sourceOf: (path: readonly string[]) => ValueSource;
 }
@@ -97,6 +95,7 @@ export function loadConfig(options: LoadOptions = {}): LoadedConfig {
   const overrides = [...variables, ...(options.flags ?? [])];
   let merged = content.value;
   for (const override of overrides) merged = setAt(merged, override.path, override.value);
+  if (options.isLocal === true) merged = withLocalDefaults(merged);
   const schema = options.isIncomplete === true ? incompleteConfigSchema : configSchema;
   const parsed = schema.safeParse(merged);
   const sourceOf = faultSourceResolver(content, overrides, cwd);
@@ -113,24 +112,20 @@ export function loadConfig(options: LoadOptions = {}): LoadedConfig {
     : checkDataDirectory(config.nodes.dataDir);
   if (dataDirectory.warning !== undefined) options.onWarning?.(dataDirectory.warning);
   const { directory: dataDir } = dataDirectory;
-  // With a config of its own, an unused directory may belong to a node that joins an older mesh.
-  const mayBeNew = options.mayBeRemote !== true && content.file === configFileIn(root);
-  const isNewMesh = (mayBeNew && isUnused(dataDir)) || hasRetentionMarker(dataDir);
-  const configured = valueAt(merged, ["retention", "completed"]) as object | undefined;
-  const completed = {
-    ...config.retention.completed,
-    ...(isNewMesh && { ...NEW_MESH_RETENTION, ...configured }),
-  };
   return {
-    config: {
-      ...config,
-      nodes: { ...config.nodes, dataDir },
-      retention: { ...config.retention, completed },
-    },
+    config: { ...config, nodes: { ...config.nodes, dataDir } },
     file: content.file,
-    isNewMesh,
     sourceOf: valueSourceResolver(content, overrides, cwd),
   };
+}
+
+/** Fills in the settings that differ under `taskmesh up`, unless they are set. */
+export function withLocalDefaults(settings: unknown): unknown {
+  return LOCAL_DEFAULTS.reduce(
+    (result, { path: keys, value }) =>
+      valueAt(result, keys) === undefined ? setAt(result, keys, value) : result,
+    settings,
+  );
 }
 
 /** Errors, logs and health reports quote paths, so a secret in place of one is rejected here. */

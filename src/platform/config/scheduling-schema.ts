@@ -126,8 +126,8 @@ const backoff = z
       .describe("Retry backoff strategy."),
     delayMs: milliseconds(0, 86_400_000).default(1_000).describe("Delay before the first retry."),
     maxMs: milliseconds(0, 86_400_000)
-      .default(60_000)
-      .describe("Maximum retry delay, including jitter."),
+      .default(3_600_000)
+      .describe("Maximum retry delay, including jitter. `up` defaults to 60000."),
     jitter: z
       .number()
       .min(0)
@@ -154,8 +154,8 @@ const lossDelay = z
 export const retries = z
   .strictObject({
     maxAttempts: integer(1, 1_000)
-      .default(3)
-      .describe("Default maximum attempts per task, including the first."),
+      .default(20)
+      .describe("Default maximum attempts per task, including the first. `up` defaults to 3."),
     backoff,
     maxLosses: integer(1, 1_000)
       .default(5)

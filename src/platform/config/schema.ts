@@ -231,8 +231,8 @@ const retentionRule = (maxAgeMs: number, maxCount: number) =>
 
 const retention = z
   .strictObject({
-    completed: retentionRule(3_600_000, 100_000),
-    dead: retentionRule(7 * DAY_MS, 100_000),
+    completed: retentionRule(7 * DAY_MS, 500_000),
+    dead: retentionRule(180 * DAY_MS, 100_000),
     cancelled: retentionRule(DAY_MS, 100_000),
     eraseWithinMs: milliseconds(1_000, 3_650 * DAY_MS)
       .default(DAY_MS)
@@ -242,10 +242,7 @@ const retention = z
       ),
   })
   .prefault({})
-  .describe(
-    "Retention of finished tasks. Tasks beyond these limits are permanently deleted. A new mesh " +
-      "keeps completed tasks for 7 days, and at most 500,000.",
-  );
+  .describe("Retention of finished tasks. Tasks beyond these limits are permanently deleted.");
 
 const backups = z
   .strictObject({

@@ -39,9 +39,9 @@ export const worker = z
       ),
     builtinTypes: z
       .boolean()
-      .default(true)
+      .default(false)
       .describe(
-        "Run the example handlers process, sleep, fail and cpu. Each is disabled once an external worker declares its type.",
+        "Run the example handlers process, sleep, fail and cpu, unless an application declares the type. `up` defaults to true.",
       ),
     isolation: z
       .enum(["thread", "process"])

@@ -76,7 +76,9 @@ class OfferPool {
   }
 
   #createGroup({ type, requires }: TaskRequirements): CandidateGroup {
-    const offers = this.#offers.filter(({ worker }) => canRunTask(worker, type, requires) && !isForeign(worker, type, this.#queue));
+    const offers = this.#offers.filter(
+      ({ worker }) => canRunTask(worker, type, requires) && !isForeign(worker, type, this.#queue),
+    );
     return { type, offers, selection: undefined };
   }
 }
@@ -100,7 +102,9 @@ export class QueueOfferPools {
   constructor(offers: readonly SlotOffer[], policy: BalancerPolicy) {
     this.#offers = offers;
     this.#policy = policy;
-    const isShared = offers.every(({ worker }) => worker.hello.queues.length === 0 && worker.foreignQueues === undefined);
+    const isShared = offers.every(
+      ({ worker }) => worker.hello.queues.length === 0 && worker.foreignQueues === undefined,
+    );
     if (isShared) this.#shared = new OfferPool(offers, policy);
     for (const { freeSlots } of offers) this.#freeSlots += freeSlots;
   }

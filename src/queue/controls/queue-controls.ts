@@ -18,7 +18,7 @@ import {
 import {
   defaultBurst,
   hasRetention,
-  isRetentionOnly,
+  limitPathsOf,
   LIMIT_PATHS,
 } from "../../contract/resources/queue.js";
 import { SUPPORTED_VERSION } from "../state/mesh-version.js";
@@ -64,8 +64,7 @@ export class QueueControls {
   }
 
   /**
-   * Replaces the limits, but keeps `perKey` and `retention` if they are absent. A request with only
-   * `retention` changes nothing else. A paused queue stays paused.
+   * Changes the limits that `paths` names, or else those that `limits` sets. A paused queue stays paused.
    *
    * @throws QueueError "invalid_field", "too_many_items", "overloaded", "not_upgraded"
    */
@@ -73,24 +72,26 @@ export class QueueControls {
     operation: Operation | undefined,
     name: string,
     limits: QueueLimits | undefined,
-    only?: string,
+    paths?: string,
     type?: string,
   ): Promise<Controls> {
-    if (only !== undefined) requireVersion5(this.#version(), "only");
-    if (limits?.rate?.fixedWindow === true) requireVersion5(this.#version(), "rate.fixedWindow");
-    if (limits?.workerWaitMs) requireVersion5(this.#version(), "workerWaitMs");
-    const isKnown = only?.split(",").every((path) => LIMIT_PATHS.includes(path)) ?? true;
+    const only = paths ?? pathsSetIn(limits);
+    requireThat(
+      only !== "",
+      "limits",
+      "must set a limit: omitted ones stay, unless `only` names them",
+    );
+    requireVersion5(this.#version(), "limits");
+    const isKnown = only.split(",").every((path) => LIMIT_PATHS.includes(path));
     requireThat(isKnown, "only", `must name some of ${LIMIT_PATHS.join(", ")}`);
     const resolved = resolvedLimits(limits);
     // A changed limit must also suit those that are kept.
-    if (only?.includes("perKey."))
+    if (only.includes("perKey."))
       resolvedLimits(mergeLimits(this.#table.limitsOf(name), resolved, only));
-    const changesRetentionOnly =
-      limits !== undefined && only === undefined && isRetentionOnly(limits);
     return this.#configure(operation, {
       name,
       paused: undefined,
-      limits: changesRetentionOnly ? { ...resolved, weight: 0 } : resolved,
+      limits: resolved,
       configured: undefined,
       only,
       type,
@@ -137,6 +138,32 @@ export class QueueControls {
       this.#inFlight -= 1;
     }
   }
+}
+
+/** On the wire, 0 and false are omitted values, and an empty group removes all of its limits. */
+function pathsSetIn({
+  concurrency,
+  rate,
+  weight,
+  perKey,
+  retention,
+  workerWaitMs,
+}: QueueLimits = NO_LIMITS): string {
+  const keyLimits = hasKeyLimits(perKey)
+    ? {
+        concurrency: perKey?.concurrency || undefined,
+        rate: perKey?.rate,
+        ordered: perKey?.ordered || undefined,
+      }
+    : perKey && null;
+  return limitPathsOf({
+    concurrency: concurrency || undefined,
+    rate,
+    weight: weight || undefined,
+    perKey: keyLimits,
+    retention: hasRetention(retention) ? retention : retention && null,
+    workerWaitMs,
+  });
 }
 
 function decodeControls({ known }: OperationOutcome): Controls {

@@ -29,6 +29,7 @@ import {
   type Scheduler,
   type Supervisor,
 } from "./components.js";
+import type { DeadLetterEviction } from "./redis-pipeline/retention.js";
 import { type LeaderParts, type ResolvedLeaderParts, withDefaults } from "./leader-parts.js";
 import type { SyncState } from "./redis-pipeline/redis-sync.js";
 import type { AttachedWorker } from "./scheduler/worker-directory.js";
@@ -239,6 +240,10 @@ export class QueueLeader {
   }
 
   // Redis
+
+  get deadLetterEviction(): DeadLetterEviction | undefined {
+    return this.#redis.retention.eviction;
+  }
 
   get redisState(): SyncState {
     const { state } = this.#redis.progress;

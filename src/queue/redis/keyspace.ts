@@ -24,7 +24,13 @@ export class Keyspace {
   readonly pacer: ReadPacer;
   readonly knownTypes: () => readonly string[];
 
-  constructor({ redis, keys, keyring = EMPTY_KEYRING, pacer = new ReadPacer(), knownTypes = () => [] }: KeyspaceOptions) {
+  constructor({
+    redis,
+    keys,
+    keyring = EMPTY_KEYRING,
+    pacer = new ReadPacer(),
+    knownTypes = () => [],
+  }: KeyspaceOptions) {
     this.redis = redis;
     this.keys = keys;
     this.keyring = keyring;

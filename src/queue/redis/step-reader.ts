@@ -1,6 +1,7 @@
 // Reads the steps of a task, as scripts/lib/steps.lua stores them.
 import {
   type ListTaskStepsResponse,
+  type SendEventRequest,
   type Step,
   StepKind,
   StepStatus,
@@ -17,6 +18,7 @@ const PAGE_STEPS = 1_000;
 const PAGE_BYTES = 1_048_576;
 
 const readScript = new RedisScript("steps-read.lua");
+const eventScript = new RedisScript("event-read.lua");
 
 export interface StoredSteps {
   /** 0 if the task is not running. */
@@ -73,6 +75,22 @@ export async function readSteps(
       undone: [],
     },
   };
+}
+
+/**
+ * The value of the stored event that this one repeats. Undefined if it is gone, or cannot be decrypted.
+ * @throws RedisUnavailable
+ */
+export async function readEventValue(
+  keyspace: Keyspace,
+  { id, name, eventId = "" }: SendEventRequest,
+): Promise<string | undefined> {
+  const reply = await eventScript.call<Buffer | null>(keyspace, [id, name, eventId]);
+  if (reply === null) return undefined;
+  const record = recordOf(readPacked(reply));
+  const stored = { step: stepOf(record, undefined, 0), sentName: record.sentName };
+  const { steps, unopened } = decryptSteps(id, [stored], keyspace.keyring);
+  return unopened === undefined ? steps[0]?.value : undefined;
 }
 
 function recordOf(packed: Packed | undefined): StepRecord {

@@ -106,7 +106,11 @@ export class ScheduleClock {
     for (const due of this.#due.values()) {
       if (this.#isBlocked(due, nowMs)) continue;
       while (due.atMs <= nowMs && fires.length < Math.min(capacity, MAX_FIRES_PER_TURN)) {
-        const { fire, nextAtMs } = planOccurrence(due, this.#parts.taskOf(due.record.schedule), nowMs);
+        const { fire, nextAtMs } = planOccurrence(
+          due,
+          this.#parts.taskOf(due.record.schedule),
+          nowMs,
+        );
         if (fire !== undefined) {
           fires.push(fire);
           due.remaining -= 1;

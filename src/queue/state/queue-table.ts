@@ -1,6 +1,6 @@
 // The settings of named queues. Every node holds the table in memory and changes it only by applying the log,
 // so pauses and rate limit state survive a leader change.
-import { hasRetention, isRetentionOnly } from "../../contract/resources/queue.js";
+import { hasRetention } from "../../contract/resources/queue.js";
 import { hasKeyLimits, NO_KEY_LIMITS } from "../../contract/input/concurrency-keys.js";
 import type { CommandBatch, ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
 import type {
@@ -23,7 +23,14 @@ interface Entry {
   rate: RateState;
 }
 
-/** Older clients omit the settings that they predate, so only an empty value removes those. */
+/** A retention-only change keeps the queue's other limits. */
+function isRetentionOnly({ concurrency, rate, weight, perKey, retention }: QueueLimits): boolean {
+  const setsOtherLimits =
+    concurrency > 0 || weight > 0 || rate !== undefined || perKey !== undefined;
+  return retention !== undefined && !setsOtherLimits;
+}
+
+/** @param only absent for a change from the configuration, and in entries from before mesh version 9 */
 export function mergeLimits(
   before: QueueLimits,
   change: QueueLimits | undefined,

@@ -65,7 +65,10 @@ export class ScheduleTable {
   }
 
   /** The scope in which a schedule of this type uses the unique key, if one does. */
-  keyScopeOf({ type, uniqueKey }: Pick<TaskDefinition, "type" | "uniqueKey">): KeyScope | undefined {
+  keyScopeOf({
+    type,
+    uniqueKey,
+  }: Pick<TaskDefinition, "type" | "uniqueKey">): KeyScope | undefined {
     if (uniqueKey === "") return undefined;
     this.#keyScopes ??= new Map(
       this.toSnapshot().map(({ schedule }) => {

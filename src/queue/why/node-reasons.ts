@@ -42,7 +42,9 @@ export function nodeReasons(
     missingLabels: missingLabelsOf(candidate),
     relativeServiceTime: candidate.node.serviceTimes.overall,
   });
-  const withType = inQueue.filter(({ node }) => hasHandler(node, type) && !isForeign(node, type, queue));
+  const withType = inQueue.filter(
+    ({ node }) => hasHandler(node, type) && !isForeign(node, type, queue),
+  );
   const activeNodes = withType.filter(({ acceptsWork }) => acceptsWork);
   if (activeNodes.length === 0) {
     if (inQueue.some(({ node, acceptsWork }) => acceptsWork && isForeign(node, type, queue)))
@@ -85,7 +87,11 @@ function noTypeReason(
   return reason("no_node_with_type", message, { nodes: [...inactive] });
 }
 
-function foreignQueueReason(type: string, queue: string, inactive: readonly ConsideredNode[]): Reason {
+function foreignQueueReason(
+  type: string,
+  queue: string,
+  inactive: readonly ConsideredNode[],
+): Reason {
   const message =
     `the active workers declare ${JSON.stringify(type)} for another queue than ${JSON.stringify(queue)}${inactiveText(inactive)}; ` +
     "start the worker that declares it for this queue, or name this queue in a worker's queues";

@@ -44,6 +44,11 @@ export const DURATION: Rule = [
   "must be a non-negative whole number of milliseconds",
 ];
 export const STRING: Rule = [isString, "must be a string"];
+/** In a filter, an empty name would select every task. */
+export const NAME: Rule = [
+  (value) => isString(value) && value !== "",
+  "must be a non-empty string",
+];
 /** Encoding replaces unpaired surrogates, which would merge distinct keys before a node sees them. */
 export const KEY: Rule = [
   (value) => isString(value) && value.isWellFormed(),
@@ -77,7 +82,8 @@ export function validateOptions(
   if (!isObject(options)) throw invalidField(path.slice(0, -1) || "options", "must be an object");
   for (const [name, value] of Object.entries(options)) {
     const rule = Object.hasOwn(rules, name) ? rules[name] : undefined;
-    if (rule === undefined) throw invalidField(path + name, unknownOptionRule(name, Object.keys(rules)));
+    if (rule === undefined)
+      throw invalidField(path + name, unknownOptionRule(name, Object.keys(rules)));
     const [isValid, expected] = rule;
     if (value !== undefined && !isValid(value)) throw invalidField(path + name, expected);
   }

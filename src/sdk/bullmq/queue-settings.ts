@@ -98,6 +98,10 @@ export async function leaveSharedQueue(queue: MeshQueue): Promise<boolean> {
 /** Removes the settings. Without them and without tasks, the mesh no longer lists the queue. */
 export async function forgetQueue({ session, meshName: name }: MeshQueue): Promise<void> {
   // Release 0.2 kept BullMQ's rules for finished jobs as the queue's retention.
-  await session.change("limitQueue", { name, limits: { ...NO_LIMITS, weight: 1, retention: {} } });
+  await session.change("limitQueue", {
+    name,
+    limits: NO_LIMITS,
+    only: "concurrency,rate,weight,retention",
+  });
   await session.change("resumeQueue", { name, forget: true });
 }

@@ -8,6 +8,8 @@ import {
   readPreview,
 } from "../../contract/bulk-preview.js";
 import { requireThat } from "../../contract/errors.js";
+import { EMPTY_FILTER_RULE, selectsNothing } from "../../contract/input/bulk-actions.js";
+import { invalidField } from "../../rpc/calls/client-errors.js";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import { FLAG, validateOptions, isObject, STRINGS } from "../../rpc/calls/option-rules.js";
 import { CALL_RULES, type CallOptions } from "./open-calls.js";
@@ -17,6 +19,8 @@ import type { SendRequest } from "./requests.js";
 /** The tasks of a bulk action. It needs at least one field, and no field may be undefined. */
 export interface TaskSelection extends Omit<TaskFilter, "order"> {
   readonly ids?: readonly string[];
+  /** Selects every task, if there is no other field. */
+  readonly all?: true;
 }
 
 /** `timeoutMs` applies to each page of 1,000 tasks. */
@@ -38,7 +42,7 @@ export interface BulkRetryOptions extends BulkOptions {
 /** What a bulk action would do. Pass it to `applyPreview` to change only these tasks. */
 export interface BulkPreview extends Preview {
   readonly action: "cancel" | "retry" | "delete";
-  readonly filter: Omit<TaskSelection, "ids">;
+  readonly filter: Omit<TaskSelection, "ids" | "all">;
   readonly descendants?: boolean | undefined;
   readonly dependents?: boolean | undefined;
 }
@@ -53,13 +57,16 @@ export async function previewTasks(
   selection: TaskSelection,
   options: PreviewOptions,
 ): Promise<BulkPreview> {
-  if (!selectsNothing(selection)) requireSelectors(selection);
+  requireSelection(selection);
   validateOptions({ descendants: FLAG, dependents: FLAG, ...CALL_RULES }, options);
-  const { ids, ...filter } = selection;
+  const { ids, all, ...filter } = selection;
   validateOptions({ ids: STRINGS }, { ids });
   const { descendants, dependents, ...call } = options;
   const request = { action, filter, descendants, dependents };
-  return { ...request, ...(await readPreview(callsOf(send, request, call), ids)) };
+  return {
+    ...request,
+    ...(await readPreview(callsOf(send, request, call), selectsNothing(filter) ? [] : ids)),
+  };
 }
 
 export async function changePreviewed(
@@ -93,8 +100,11 @@ function callsOf(
   };
 }
 
-function selectsNothing(selection: TaskSelection): boolean {
-  return isObject(selection) && Array.isArray(selection.ids) && selection.ids.length === 0;
+/** @throws RefusedError "invalid_field" */
+function requireSelection(selection: TaskSelection): void {
+  requireSelectors(selection, EMPTY_FILTER_RULE);
+  if (selection.all !== undefined && (selection.all as unknown) !== true)
+    throw invalidField("all", "must be true, or omitted");
 }
 
 /** @returns the number of tasks that were changed */
@@ -104,13 +114,13 @@ export async function changeTasks(
   selection: TaskSelection,
   options: BulkCancelOptions & BulkRetryOptions,
 ): Promise<number> {
-  if (selectsNothing(selection)) return 0;
-  requireSelectors(selection);
+  requireSelection(selection);
   validateOptions({ dryRun: FLAG, descendants: FLAG, dependents: FLAG, ...CALL_RULES }, options);
-  const { ids = [], ...fields } = selection;
+  const { ids = [], all, ...fields } = selection;
   validateOptions({ ids: STRINGS }, { ids });
   const { dryRun, descendants, dependents, ...call } = options;
   const selected = selectionOf(fields).filter;
+  if (selectsNothing(selection)) return 0;
   const remainingIds = [...new Set(ids)];
   let total = 0;
   do {
@@ -121,7 +131,7 @@ export async function changeTasks(
       const page =
         dryRun === true
           ? await send("countTasks", request, call)
-          : await send("changeTasks", { ...request, limit: 0, descendants, dependents }, call);
+          : await send("changeTasks", { ...request, limit: 0, all, descendants, dependents }, call);
       total += "count" in page ? page.count : page.ids.length;
       cursor = page.nextCursor;
     } while (cursor !== "");

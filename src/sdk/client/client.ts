@@ -28,6 +28,7 @@ import type {
   SubmitOptions,
   TaskTypes,
 } from "../../contract/task-types/index.js";
+import { selectsNothing } from "../../contract/input/bulk-actions.js";
 import { isDefined, withDefaults } from "../../contract/task-types/define-tasks.js";
 import { waitForFinish, TaskHandle } from "./task-handle.js";
 import {
@@ -412,10 +413,11 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 
   /**
-   * Delivers an event to `ctx.waitForEvent`, whether or not the task is waiting yet. Without `eventId`,
-   * the first event of a name wins. `created` is false for an event that is ignored.
+   * Delivers an event to `ctx.waitForEvent`, whether or not the task is waiting yet. `created` is false
+   * for a resend.
    *
-   * @throws RefusedError "not_found", "already_ended"
+   * @throws RefusedError "not_found", "already_ended"; "key_reused" if an event with the same name and `eventId`
+   *   has another value
    */
   async sendEvent(
     id: string,
@@ -467,6 +469,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
       ...{ status: WireStatus.UNSPECIFIED, type: "", queue: "", limit },
     };
     return itemsOf(async (cursor) => {
+      if (selectsNothing(filter)) return { items: [], next: "" };
       const page = await this.#request("listTasks", { ...request, cursor }, call);
       return { items: page.tasks.map((task) => taskFrom(task)), next: page.nextCursor };
     });

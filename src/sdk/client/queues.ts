@@ -1,5 +1,5 @@
 // The client API for reading and configuring named queues. Queues are created implicitly on first use.
-import { QUEUE, wireLimits } from "../../contract/resources/queue.js";
+import { limitPathsOf, NO_CHANGE_RULE, QUEUE, wireLimits } from "../../contract/resources/queue.js";
 import { PAGE_ITEMS } from "./fixed-limits.js";
 import type { CallOptions } from "./open-calls.js";
 import {
@@ -16,25 +16,27 @@ import {
   UINT32,
   withoutNulls,
 } from "../../rpc/calls/option-rules.js";
+import { invalidField } from "../../rpc/calls/client-errors.js";
 import { itemsOf, type SendRequest } from "./requests.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import type { RequestOf } from "../../contract/operations.js";
 
-/** Queue settings. Omitted limits are unlimited, and the default weight is 1. */
+/** Changes to a queue's limits. An omitted field stays, also within `perKey` and `retention`, and null removes it. */
 export interface QueueLimits {
   /** Maximum number of running tasks across the mesh. */
-  readonly concurrency?: number | undefined;
+  readonly concurrency?: number | null | undefined;
   /** At most `count` tasks start per `perMs` milliseconds; `burst` may start together after idling. */
   readonly rate?:
     | { readonly count: number; readonly perMs: number; readonly burst?: number | undefined }
+    | null
     | undefined;
-  /** Share of task starts relative to other queues. */
-  readonly weight?: number | undefined;
-  /** Limits for each `concurrencyKey`. Omit it to keep the current ones, or pass null to remove them. */
+  /** Share of task starts relative to other queues. Default: 1. */
+  readonly weight?: number | null | undefined;
+  /** Limits for each `concurrencyKey`. */
   readonly perKey?: PerKeyLimits | null | undefined;
-  /** Applies to tasks submitted from now on. Omit it to keep the current one, or pass null to remove it. */
+  /** Applies to tasks submitted from now on. */
   readonly retention?: QueueRetention | null | undefined;
-  /** How long due tasks may have no worker before that is reported. Omit it to keep it, or pass null for one minute. */
+  /** How long due tasks may have no worker before that is reported. Default: one minute. */
   readonly workerWaitMs?: number | null | undefined;
 }
 
@@ -51,9 +53,9 @@ export interface PerKeyLimits {
   /** Maximum number of running tasks per key. */
   readonly concurrency?: number | null | undefined;
   /** Rate limit on task starts per key. */
-  readonly rate?: QueueLimits["rate"] | null;
+  readonly rate?: QueueLimits["rate"];
   /** Run each key's tasks one at a time, in submission order. */
-  readonly ordered?: boolean | undefined;
+  readonly ordered?: boolean | null | undefined;
 }
 
 export interface Queue {
@@ -103,7 +105,7 @@ const PER_KEY_RULES: Rules<PerKeyLimits> = {
   // On the wire, 0 means unlimited.
   concurrency: [
     (value) => isUint32(value) && value !== 0,
-    "must be a whole number of at least 1, or omitted for no limit",
+    "must be a whole number of at least 1, or null for no limit",
   ],
   rate: LIMIT_RULES.rate,
   ordered: FLAG,
@@ -130,10 +132,7 @@ export class Queues {
     return this.#call("getQueue", { name }, options);
   }
 
-  /**
-   * Replaces the limits of the queue, but keeps `perKey`, `retention` and `workerWaitMs` if they are omitted.
-   * `{ retention }` alone changes nothing else.
-   */
+  /** Changes the limits that you pass, and keeps the others. */
   async limit(name: string, limits: QueueLimits, options: CallOptions = {}): Promise<Queue> {
     validateOptions(LIMIT_RULES, withoutNulls(limits));
     const { rate, perKey, retention } = limits;
@@ -141,7 +140,9 @@ export class Queues {
     if (rate) validateOptions(RATE_RULES, withoutNulls(rate), "rate.");
     if (perKey) validateOptions(PER_KEY_RULES, withoutNulls(perKey), "perKey.");
     if (perKey?.rate) validateOptions(RATE_RULES, withoutNulls(perKey.rate), "perKey.rate.");
-    return this.#call("limitQueue", { name, limits: wireLimits(limits) }, options);
+    const only = limitPathsOf(limits);
+    if (only === "") throw invalidField("limits", NO_CHANGE_RULE);
+    return this.#call("limitQueue", { name, limits: wireLimits(limits), only }, options);
   }
 
   /** Pauses the queue. No task starts after this resolves; running tasks continue. */

@@ -6,12 +6,18 @@ import { type AttemptOutcomeWord, outcomeName, statusName } from "../../contract
 import type { WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
 import { linkedAbortController } from "../../platform/timers/linked-abort.js";
 import { toClientError, invalidField, UnavailableError } from "../../rpc/calls/client-errors.js";
-import { validateOptions, type Rules, STRING, STRINGS } from "../../rpc/calls/option-rules.js";
+import {
+  validateOptions,
+  NAME,
+  type Rules,
+  STRING,
+  STRINGS,
+} from "../../rpc/calls/option-rules.js";
 import type { TaskStatus } from "../../contract/task-types/task.js";
 
 /** Selects the changes to watch. Default: all. */
 export interface WatchFilter {
-  /** Watch only these tasks. */
+  /** Watch only these tasks. If it is empty, the watch finishes immediately. */
   readonly ids?: readonly string[] | undefined;
   readonly type?: string | undefined;
   readonly queue?: string | undefined;
@@ -58,7 +64,10 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
   ) {
     const request = requestOf(filter);
     this.#abortController = linkedAbortController(...signals);
-    this.#steps = mesh.watch(request, this.#abortController.signal)[Symbol.asyncIterator]();
+    this.#steps =
+      filter.ids?.length === 0
+        ? { next: () => Promise.resolve({ done: true, value: undefined }) }
+        : mesh.watch(request, this.#abortController.signal)[Symbol.asyncIterator]();
   }
 
   /**
@@ -101,8 +110,8 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
 
 const RULES: Rules<WatchFilter> = {
   ids: STRINGS,
-  type: STRING,
-  queue: STRING,
+  type: NAME,
+  queue: NAME,
   lastEventId: STRING,
 };
 

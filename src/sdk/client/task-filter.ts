@@ -6,9 +6,9 @@ import {
   validateOptions,
   isObject,
   isOneOf,
-  isString,
   type Rule,
   KEY,
+  NAME,
   type Rules,
   STRING,
   withoutNulls,
@@ -17,7 +17,7 @@ import {
 
 type OneOrMore<Value> = Value | readonly Value[];
 
-/** A task must match every field that is set. */
+/** A task must match every field that is set. An empty array matches no task. */
 export interface TaskFilter {
   readonly status?: OneOrMore<keyof typeof statusByName> | undefined;
   readonly type?: OneOrMore<string> | undefined;
@@ -51,7 +51,7 @@ export interface TaskFilter {
   readonly jobId?: string | undefined;
   /** The exact name of a BullMQ or Celery job. */
   readonly jobName?: string | undefined;
-  /** Matches an id, or searches `data`, `metadata`, `error` and keys for this text. */
+  /** Matches an id, or searches `data`, `metadata`, `error` and keys for this text. A bulk action matches only whole words. */
   readonly text?: string | undefined;
   /** Searches `error` for this text. */
   readonly error?: string | undefined;
@@ -63,7 +63,7 @@ const ORDERS = { newest: TaskOrder.NEWEST, oldest: TaskOrder.OLDEST } as const;
 
 const allMatch = (predicate: (value: unknown) => boolean) => (value: unknown) =>
   listOf(value).every(predicate);
-const NAMES: Rule = [allMatch(isString), "must be a string or an array of strings"];
+const NAMES: Rule = [allMatch(NAME[0]), "must be a non-empty string or an array of them"];
 
 const RULES: Rules<TaskFilter> = {
   status: [
@@ -136,19 +136,17 @@ export function selectionOf(input: TaskFilter): {
  * usually a bug.
  * @throws RefusedError "invalid_field"
  */
-export function requireSelectors(filter: object): void {
+export function requireSelectors(
+  filter: object,
+  emptyRule = "is empty: give at least one field, such as a queue or a status",
+): void {
   if (!isObject(filter)) throw invalidField("filter", "must be an object");
   for (const [name, value] of Object.entries(filter) as [string, unknown][]) {
-    if (
-      value === undefined ||
-      value === null ||
-      value === "" ||
-      (Array.isArray(value) && value.length === 0)
-    )
+    if (value === undefined || value === null || value === "")
       throw invalidField(name, "is empty, which would match every task: give a value, or omit it");
   }
   if (Object.keys(filter).every((name) => name === "order"))
-    throw invalidField("filter", "is empty: give at least one field, such as a queue or a status");
+    throw invalidField("filter", emptyRule);
 }
 
 function listOf<Value>(input: OneOrMore<Value> | undefined): Value[] {

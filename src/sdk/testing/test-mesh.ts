@@ -177,7 +177,7 @@ async function cancelAll(send: SendRequest): Promise<void> {
   for (let pass = 0; pass < MAX_CANCEL_PASSES; pass += 1) {
     const { count, nextCursor } = await send("countTasks", all, {});
     if (count === 0 && nextCursor === "") return;
-    const request = { ...all, limit: 0, skipsUndos: true };
+    const request = { ...all, limit: 0, all: true, skipsUndos: true };
     do request.cursor = (await send("changeTasks", request, {})).nextCursor;
     while (request.cursor !== "");
   }

@@ -110,6 +110,8 @@ export function resolveOptions<Types extends TaskTypes>(
     log = writeWarning,
   } = options;
   requireOption(isWorkerName(name), `name ${WORKER_NAME_RULE}`);
+  const hasQueues = options.queues === undefined || listOf(queues).length > 0;
+  requireOption(hasQueues, "queues is empty: name a queue, or omit it to serve all");
   requireOption(stopGraceMs >= 0, "stopGraceMs must be a number of milliseconds");
   const { minMs, maxMs } = LEASE_LIMITS;
   requireOption(
@@ -142,7 +144,9 @@ function declaredDefaults(tasks: TaskTypes, handlers: object): TypeDefaults[] {
     try {
       return defaultsOf(submissionOf(type, "", { ...defaults }));
     } catch (error) {
-      throw error instanceof RefusedError ? new TypeError(`tasks.${type}: ${error.message}`) : error;
+      throw error instanceof RefusedError
+        ? new TypeError(`tasks.${type}: ${error.message}`)
+        : error;
     }
   });
 }

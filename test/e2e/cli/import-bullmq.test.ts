@@ -81,7 +81,7 @@ async function importInProcess(...extraArgs: string[]): Promise<ImportReport> {
     ...flags,
     ...{ queue: name, into: name, prefix: "bull", namespace: "" },
     gateway: gatewayClient(flags.url ?? mesh.http.url),
-    config: loadConfig({ env: {}, mayBeRemote: true }).config,
+    config: loadConfig({ env: {} }).config,
     warn: (line) => void warnings.push(line),
     onProgress: () => undefined,
   });

@@ -37,13 +37,5 @@ test(
       ...{ code: 0, stdout: "no tasks\n" },
       stderr: expect.stringMatching(reach) as string,
     });
-
-    await restartAfter(() => rmSync(path.join(mesh.dataDir, "long-retention")));
-
-    await expect
-      .poll(async () => (await run("tasks", "--search", "invoice-17")).stderr, { timeout: 60_000 })
-      .toContain(
-        "there are no records of completed tasks (retention: at most 1h and 100,000 tasks)",
-      );
   },
 );

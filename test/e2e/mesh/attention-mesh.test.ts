@@ -227,3 +227,19 @@ test("a queue is marked even if its problem is beyond the listed ones", async ()
   await expect.poll(marked).toHaveLength(55);
   expect(await problems("no-worker")).toHaveLength(50);
 });
+
+test("dead letters that are deleted before their age need attention", async () => {
+  const small = await startMesh({ nodes: 1, retention: { dead: { maxCount: 2 } } });
+  onTestFinished(() => small.close());
+  const kinds = async () =>
+    (await small.http.expectOk<AttentionJson>("GET", "/attention")).problems.map(
+      ({ kind }) => kind,
+    );
+
+  for (let count = 0; count < 3; count += 1)
+    await small.http.submit({ type: "fail", data: { times: 1 }, maxAttempts: 1 });
+
+  await expect.poll(kinds, { timeout: 30_000 }).toContain("dead-letter-limit");
+  await small.http.expectOk("DELETE", "/dead-letters", { limit: 10 });
+  await expect.poll(kinds, { timeout: 30_000 }).not.toContain("dead-letter-limit");
+});

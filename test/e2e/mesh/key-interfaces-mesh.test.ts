@@ -46,13 +46,35 @@ test("a rule stays until it is replaced or removed", async () => {
   const queue = await putQueue("kept", { perKey: RULE });
   expect(queue.perKey).toEqual(STORED);
   expect((await putQueue("kept", queue)).perKey).toEqual(STORED);
-  expect((await putQueue("kept", {})).perKey).toEqual(STORED);
+  expect((await putQueue("kept", { concurrency: 4 })).perKey).toEqual(STORED);
   expect((await client.queues.limit("kept", { weight: 2 })).perKey).toEqual(STORED);
-  const { perKey } = await client.queues.limit("kept", { perKey: { ordered: true } });
-  expect(perKey).toEqual({ concurrency: null, rate: null, ordered: true });
+  const { perKey } = await client.queues.limit("kept", {
+    perKey: { ordered: true, concurrency: null },
+  });
+  expect(perKey).toEqual({ ...STORED, concurrency: null, ordered: true });
   expect((await putQueue("kept", { perKey: null })).perKey).toBeNull();
   expect((await client.queues.limit("kept", { perKey })).perKey).toEqual(perKey);
   expect((await client.queues.limit("kept", { perKey: null })).perKey).toBeNull();
+});
+
+test("every interface keeps the limits that a change omits", async () => {
+  const all = { concurrency: 5, rate: STORED.rate, perKey: STORED };
+  await client.queues.limit("partial", all);
+
+  expect(await client.queues.limit("partial", { weight: 3 })).toMatchObject({ ...all, weight: 3 });
+  expect(await putQueue("partial", { perKey: { concurrency: 2 } })).toMatchObject({
+    ...all,
+    weight: 3,
+  });
+  await runCli("queue set partial --weight 4");
+  expect(await client.queues.get("partial")).toMatchObject({ ...all, weight: 4 });
+  expect(await client.queues.limit("partial", { rate: null })).toMatchObject({
+    ...all,
+    rate: null,
+    weight: 4,
+  });
+  await expect(client.queues.limit("partial", {})).rejects.toThrow("remove one with null");
+  await expect(putQueue("partial", {})).rejects.toThrow("remove one with null");
 });
 
 test.each<[string, unknown]>([

@@ -1,7 +1,9 @@
-// Tests what producers see while the only worker of a type is being redeployed.
+// Tests what the mesh remembers of a type while its workers are being redeployed.
+import { connect, defineTasks, task, type TaskOptions } from "taskmesh/client";
 import { createWorker } from "taskmesh/worker";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
+import { TestTokens } from "../../support/tokens.js";
 
 const POLL_OPTIONS = { timeout: 90_000, interval: 100 };
 const NODES = ["n1", "n2", "n3"];
@@ -45,6 +47,131 @@ async function transferLeadership(): Promise<void> {
   }, POLL_OPTIONS);
   await mesh.waitForCommonLeader();
 }
+
+async function declare(
+  type: string,
+  defaults: TaskOptions,
+  connection: object = { nodes: mesh.addressOf("n1") },
+) {
+  const tasks = defineTasks({ [type]: task(defaults) });
+  const handlers = { [type]: () => `by the worker of ${defaults.queue ?? "default"}` };
+  const worker = createWorker({ ...connection, stopOnSignals: false, tasks, handlers });
+  onTestFinished(() => worker.stop());
+  await worker.start();
+  return worker;
+}
+
+test("a worker's defaults apply to every submitter, also after it has stopped and the leader has changed", async () => {
+  const defaults = {
+    queue: "billing",
+    maxAttempts: 1,
+    priority: 7,
+    timeoutMs: 5_000,
+    metadata: { team: "a" },
+  };
+  await (await declare("charge", defaults)).stop();
+  await transferLeadership();
+  const client = await connect({ nodes: mesh.addressOf("n2") });
+  onTestFinished(() => client.close());
+
+  const later = { delayMs: 3_600_000 };
+  expect(await mesh.http.submit({ type: "charge", ...later })).toMatchObject(defaults);
+  expect(await client.get((await client.submit("charge", null, later)).id)).toMatchObject(defaults);
+  const own = { queue: "urgent", maxAttempts: 2 };
+  expect(await mesh.http.submit({ type: "charge", ...own, ...later })).toMatchObject({
+    ...defaults,
+    ...own,
+  });
+});
+
+test("a schedule follows the defaults of each deploy, except for its own options", async () => {
+  const before = await declare("bill", { maxAttempts: 5, priority: 1 });
+  await mesh.http.expectOk("PUT", "/schedules/bill", {
+    everyMs: 1_000,
+    task: { type: "bill", priority: 9 },
+  });
+  onTestFinished(() => mesh.http.expectOk("DELETE", "/schedules/bill"));
+
+  await declare("bill", { maxAttempts: 1, priority: 2 });
+
+  const expected = { maxAttempts: 1, priority: 9 };
+  await expect
+    .poll(() => mesh.http.expectOk("GET", "/tasks?type=bill&limit=1"), POLL_OPTIONS)
+    .toMatchObject({ tasks: [{ ...expected, schedule: "bill" }] });
+  await before.stop();
+  expect(await mesh.http.expectOk("GET", "/schedules/bill")).toMatchObject({ task: expected });
+});
+
+test("two applications that declare one type in different queues each run their own", async () => {
+  const [shop] = [
+    await declare("cleanup", { queue: "shop", maxAttempts: 1 }),
+    await declare("cleanup", { queue: "blog" }),
+  ];
+  expect(await mesh.http.call("POST", "/tasks", { type: "cleanup" })).toMatchObject({
+    status: 422,
+    body: { field: "queue" },
+  });
+  await shop.stop();
+
+  const waiting = await mesh.http.submit({ type: "cleanup", queue: "shop" });
+
+  expect(waiting.maxAttempts).toBe(1);
+  expect(await runTask("cleanup", "blog")).toBe("by the worker of blog");
+  expect(await runTask("cleanup", "unclaimed")).toBe("by the worker of blog");
+  expect(JSON.stringify(await mesh.http.expectOk("GET", `/tasks/${waiting.id}/why`))).toContain(
+    "for another queue",
+  );
+  await declare("cleanup", { queue: "shop" });
+  expect(await mesh.http.waitUntilFinished(waiting.id)).toMatchObject({
+    result: "by the worker of shop",
+  });
+});
+
+test("a deploy that gives a type a queue also runs the tasks in the default one", async () => {
+  await (await declare("moved", {})).stop();
+  const { id } = await mesh.http.submit({ type: "moved" });
+
+  await declare("moved", { queue: "own" });
+
+  expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
+    queue: "default",
+    result: "by the worker of own",
+  });
+  await expect.poll(() => mesh.http.submit({ type: "moved" })).toMatchObject({ queue: "own" });
+});
+
+test("defaults do not cross the scope of a token", async () => {
+  const tokens = new TestTokens();
+  onTestFinished(() => tokens.remove());
+  const [tenant, producer] = [
+    tokens.add("tenant", "worker:acme"),
+    tokens.add("producer", "submit:default"),
+  ];
+  const secured = await startMesh({ nodes: 1, tokens });
+  onTestFinished(() => secured.close());
+  const nodes = secured.addressOf("n1");
+  await declare("export", { queue: "acme", maxAttempts: 9 }, { nodes, token: tenant });
+  await declare("mail", { queue: "private", maxAttempts: 9 }, { nodes, token: tokens.admin });
+  const client = await connect({ nodes, token: producer });
+  onTestFinished(() => client.close());
+
+  expect(await secured.http.submit({ type: "export" })).toMatchObject({
+    queue: "default",
+    maxAttempts: 3,
+  });
+  expect(await secured.http.submit({ type: "export", queue: "acme" })).toMatchObject({
+    maxAttempts: 9,
+  });
+  expect(await secured.http.task((await client.submit("mail", null)).id)).toMatchObject({
+    queue: "default",
+  });
+});
+
+test("a worker with invalid defaults does not start", async () => {
+  await expect(declare("invalid", { priority: 10 })).rejects.toThrow(
+    'the definition of "invalid" is invalid: priority',
+  );
+});
 
 test("schedules and child tasks may use a type whose worker has stopped", async () => {
   await deployAndStop("invoice");

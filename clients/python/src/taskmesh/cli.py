@@ -42,7 +42,7 @@ def worker_of(app: App, options: argparse.Namespace) -> Worker:
     return Worker(
         app,
         concurrency=options.concurrency,
-        queues=[one.strip() for one in options.queues.split(",")] if options.queues else (),
+        queues=None if options.queues is None else options.queues.replace(",", " ").split(),
         name=options.name,
         stop_grace=options.stop_grace,
         lease=options.lease,

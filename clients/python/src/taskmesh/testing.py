@@ -154,7 +154,7 @@ def _cancel_all(app: App) -> None:
         left = connection.run(connection.read(lambda node: node.tasks.CountTasks, count))
         if not left.count and not left.next_cursor:
             return
-        request = ChangeTasksRequest(action="TASK_ACTION_CANCEL", skips_undos=True)
+        request = ChangeTasksRequest(action="TASK_ACTION_CANCEL", all=True, skips_undos=True)
         while True:
             page = connection.run(connection.change(lambda node: node.tasks.ChangeTasks, request))
             if not page.next_cursor:

@@ -36,13 +36,6 @@
 {{- fail "config.redis.url would not be stored in a Secret: set redis.url instead" -}}
 {{- end -}}
 {{- $production := .Files.Get "files/production.json" | fromJson -}}
-{{- /* An installed mesh that has relied on the default of a retention limit keeps it. */ -}}
-{{- with include "taskmesh.firstConfig" . -}}
-{{- $installed := fromJson . | dig "retention" "completed" dict -}}
-{{- range keys $production.common.retention.completed -}}
-{{- if not (hasKey $installed .) }}{{ $_ := unset $production.common.retention.completed . }}{{ end -}}
-{{- end -}}
-{{- end -}}
 {{- $mesh := .Values.config.mesh | default "taskmesh" -}}
 {{- $memoryMb := include "taskmesh.memoryMb" . | int -}}
 {{- $heapMb := div $memoryMb 4 -}}

@@ -38,7 +38,7 @@ function check(options: ConfigOptions): void {
 }
 
 function show(options: ConfigOptions): void {
-  const loaded = configOf(options, [], { mayBeRemote: false });
+  const loaded = configOf(options);
   const values = configLeaves
     .map(({ path }) => valueOf(loaded, path))
     .filter(({ source }) => options.set !== true || source.kind !== "default");

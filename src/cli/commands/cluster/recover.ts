@@ -10,7 +10,7 @@ import type { Config } from "../../../platform/config/schema.js";
 import { channelOf } from "../../../tooling/credentials.js";
 import { advertisedPort, localNodes } from "../../../tooling/local-addresses.js";
 import { machineAddresses } from "../../connect/mesh-addresses.js";
-import { baseCommand, type CommonOptions, storingConfigOf, flagOverride } from "../../context.js";
+import { baseCommand, type CommonOptions, serverConfigOf, flagOverride } from "../../context.js";
 import { ExitError, usageError } from "../../../tooling/exit.js";
 import { print, printError, printOutput } from "../../terminal/output.js";
 import { withProgress } from "../../terminal/progress.js";
@@ -65,7 +65,7 @@ async function recover(options: RecoverOptions): Promise<void> {
   if (options.fromRedis === true && options.fromBackup !== undefined) {
     throw usageError("use --from-redis or --from-backup, not both");
   }
-  const { config } = storingConfigOf(options, nodeFlags(options));
+  const { config } = serverConfigOf(options, nodeFlags(options));
   const nodesDir = nodesDirOf(config);
   if (options.fromRedis === true) return fromRedis(options, config, nodesDir);
   if (options.fromBackup !== undefined)
@@ -96,7 +96,7 @@ export function restoreCommand(): Command {
         throw usageError(
           "pass --copy only with the backup file: the other machines need only --join",
         );
-      const { config } = storingConfigOf(options, nodeFlags(options));
+      const { config } = serverConfigOf(options, nodeFlags(options));
       return file === undefined
         ? prepareToJoin(options, config)
         : fromBackup(options, file, config, true);

@@ -6,7 +6,6 @@ import {
   baseCommand,
   type CommonOptions,
   serverConfigOf,
-  storingConfigOf,
   flagOverride,
   integerParser,
 } from "../../context.js";
@@ -70,7 +69,7 @@ export function nodeCommand(): Command {
     .option("--supervised", "set by taskmesh server, whose checks the node then expects")
     .option("--cut-from <ids...>", "set by taskmesh up --temporary, to restart within a partition")
     .action(async (options: NodeOptions) => {
-      const { config } = storingConfigOf(options, [
+      const { config } = serverConfigOf(options, [
         ...flagOverride("--id", "nodes.id", options.id),
         ...flagOverride("--port", "nodes.grpcPort", options.port),
       ]);

@@ -15,7 +15,7 @@ import {
 } from "../../context.js";
 import { usageError } from "../../../tooling/exit.js";
 import { type GatewayClient, queryStringOf, textOf } from "../../../tooling/gateway-client.js";
-import { printLines, printOutput } from "../../terminal/output.js";
+import { printOutput } from "../../terminal/output.js";
 import { type Column, table } from "../../terminal/table.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
 import { valueAt } from "../../../contract/presentation.js";
@@ -129,7 +129,7 @@ export function queueCommand(): Command {
     .choice("--clear <limits...>", "remove these limits", Object.keys(LIMIT_OF_OPTION))
     .addHelpText(
       "after",
-      "\nupdate changes only the limits that you specify.\n\nset also clears the concurrency, rate and weight if you omit them, and prints\nwhat it removed. It keeps the per-key limits unless you give a --key option,\nwhich replaces all of them. The same goes for the retention and the --keep\noptions, which apply to tasks submitted later and change no other limit.",
+      "\nset and update are the same: they change the limits that you specify, and keep\nthe others. The --keep options apply to tasks that are submitted later.",
     )
     .action(queue);
 }
@@ -145,33 +145,11 @@ async function list(options: PageOptions): Promise<void> {
 
 async function queue(action: Action, name: string, options: QueueOptions): Promise<void> {
   const path = `/queues/${encodeURIComponent(name)}`;
-  const gateway = gatewayOf(options);
-  const request = requestOf(action, path, options);
-  const before = action === "set" ? await callGateway<QueueJson>(gateway, path) : undefined;
-  const response = await callGateway<QueueJson>(gateway, ...request);
+  const response = await callGateway<QueueJson>(
+    gatewayOf(options),
+    ...requestOf(action, path, options),
+  );
   printOutput(options, response, () => queueTable([response]));
-  const kept = optionsOf(response);
-  const removed = [...optionsOf(before ?? {})].filter(([option]) => !kept.has(option));
-  if (removed.length === 0) return;
-  const flags = removed.map(([option, value]) => `--${option} ${value}`.trim()).join(" ");
-  const removal = `removed ${flags}\nto restore: taskmesh queue update ${name} ${flags}`;
-  if (options.json === true) process.stderr.write(`${removal}\n`);
-  else printLines(["", ...removal.split("\n")]);
-}
-
-/** The limits that differ from their defaults, as the values of their options. */
-function optionsOf(queueJson: object): Map<string, string> {
-  const options = new Map<string, string>();
-  for (const [option, path] of Object.entries(LIMIT_OF_OPTION)) {
-    const value = valueAt(queueJson, path);
-    if (value === true) options.set(option, "");
-    else if (typeof value === "object" && value !== null) {
-      const { burst, ...limit } = value as NonNullable<QueueJson["rate"]>;
-      options.set(option, `${rateText(limit)} --${option.replace("rate", "burst")} ${burst}`);
-    } else if (typeof value === "number" && (option !== "weight" || value !== 1))
-      options.set(option, path.endsWith("Ms") ? formatExactDuration(value) : String(value));
-  }
-  return options;
 }
 
 function requestOf(
@@ -189,16 +167,17 @@ function requestOf(
     workerWaitMs: options.workerWait,
   };
   for (const option of options.clear ?? []) {
-    if (action !== "update" || optionsOf(body).has(option))
-      throw usageError(`--clear ${option} needs update, without --${option}`);
+    if ((valueAt(body, LIMIT_OF_OPTION[option]) ?? null) !== null)
+      throw usageError(`--clear ${option} cannot be combined with --${option}`);
     const [name = "", field] = LIMIT_OF_OPTION[option].split(".");
     if (body[name] !== null)
       body[name] = field ? { ...(body[name] as object), [field]: null } : null;
   }
   const hasSettings = [burst, ...Object.values(body)].some((value) => value !== undefined);
-  if (!hasSettings && action === "update")
-    throw usageError("update needs a limit, such as --concurrency 5");
-  if (hasSettings && action !== "set" && action !== "update") {
+  const isChange = action === "set" || action === "update";
+  if (!hasSettings && isChange)
+    throw usageError(`${action} needs a limit, such as --concurrency 5 or --clear rate`);
+  if (hasSettings && !isChange) {
     throw usageError(`${action} does not accept limits: use taskmesh queue set or update`);
   }
   if (burst !== undefined && requestedRate === undefined) {
@@ -211,7 +190,6 @@ function requestOf(
     case "resume":
       return [`${path}/${action}`, { method: "POST" }];
     case "set":
-      return [path, { method: "PUT", body }];
     case "update":
       return [path, { method: "PATCH", body }];
   }

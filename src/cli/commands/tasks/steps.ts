@@ -144,10 +144,5 @@ async function sendEvent(
   });
   if (options.json === true) printJson(response);
   else if (response.created) print(`sent ${name} to ${id}`);
-  else if (eventId !== undefined)
-    print(`ignored: ${id} already has the event ${name} with the ID ${eventId}`);
-  else
-    print(
-      `ignored: ${id} already has the event ${name}, and keeps its first value; use --event-id to queue another`,
-    );
+  else print(`${id} already has this event`);
 }

@@ -11,8 +11,8 @@ import { shownOutcome } from "../../../contract/presentation.js";
 
 const MAX_CELL_LENGTH = 40;
 
-/** Fields that are not listed with the others. The error comes first, the history gets a table, and warnings go to standard error. */
-const OMITTED_FIELDS = ["error", "job", "history", "warnings"];
+/** Fields that are not listed with the others. The error comes first, and the history gets a table. */
+const OMITTED_FIELDS = ["error", "job", "history"];
 
 const TASK_COLUMNS: readonly (string | Column)[] = [
   "ID",

@@ -40,6 +40,7 @@ const ACTIONS = ["list", "retry", "cancel", "delete", "drop", "waiting"] as cons
 
 interface TasksOptions extends PageOptions, TaskFilterOptions {
   readonly ids?: readonly string[];
+  readonly all?: boolean;
   readonly oldest?: boolean;
   readonly descendants?: boolean;
   readonly dependents?: boolean;
@@ -50,7 +51,8 @@ interface TasksOptions extends PageOptions, TaskFilterOptions {
 export function tasksCommand(): Command {
   const command = clientCommand("tasks", "list tasks, newest first, or change them in bulk")
     .addArgument(new Argument("[action]", "action to perform").choices(ACTIONS).default("list"))
-    .option("--ids <ids>", "tasks to apply the action to: ID,ID", (text) => text.split(","));
+    .option("--ids <ids>", "tasks to apply the action to: ID,ID", (text) => text.split(","))
+    .option("--all", "apply the action to every task");
   return withTaskFilter(command)
     .option("--oldest", "oldest first")
     .integer("--limit <count>", "tasks to list", 1, 1_000)
@@ -64,7 +66,7 @@ export function tasksCommand(): Command {
     )
     .addHelpText(
       "after",
-      "\ndelete removes any finished task, and drop only dead ones.\nwaiting counts the scheduled tasks by reason.",
+      "\ndelete removes any finished task, and drop only dead ones.\nwaiting counts the scheduled tasks by reason.\nIn an action, --search matches only whole words and addresses.",
     )
     .action((action: (typeof ACTIONS)[number], options: TasksOptions) => {
       const { ids, limit, oldest, cursor, descendants, dependents, yes = false } = options;
@@ -76,9 +78,11 @@ export function tasksCommand(): Command {
       }
       if (
         (action === "list" || action === "waiting") &&
-        ((ids ?? options.preview) !== undefined || yes)
+        ((ids ?? options.all ?? options.preview) !== undefined || yes)
       ) {
-        throw usageError("--ids, --preview and --yes apply only to retry, cancel, delete and drop");
+        throw usageError(
+          "--ids, --all, --preview and --yes apply only to retry, cancel, delete and drop",
+        );
       }
       if (action === "list") return listTasks(options);
       if (limit !== undefined || oldest !== undefined) {
@@ -88,10 +92,10 @@ export function tasksCommand(): Command {
       if (ids !== undefined && options.id !== undefined)
         throw usageError("use --ids or --id, not both");
       const filter = filterOf(options);
-      if (ids === undefined && Object.keys(filter).length === 0) {
-        throw usageError("select tasks with --ids or a filter such as --type");
+      if (ids === undefined && Object.keys(filter).length === 0 && options.all !== true) {
+        throw usageError("select tasks with --ids, a filter such as --type, or --all");
       }
-      const change = { action, ids, filter, cursor, descendants, dependents };
+      const change = { action, ids, filter, all: options.all, cursor, descendants, dependents };
       if (options.preview === undefined) return changeTasks(change, yes, options);
       if (cursor !== undefined) throw usageError("--cursor cannot be combined with --preview");
       return (yes ? changePreviewed : savePreview)(change, options.preview, options);
@@ -164,6 +168,7 @@ export interface TaskChange {
   readonly action: keyof typeof PAST_TENSE;
   readonly ids: readonly string[] | undefined;
   readonly filter: Readonly<Record<string, string>>;
+  readonly all?: boolean | undefined;
   readonly cursor: string | undefined;
   readonly descendants: boolean | undefined;
   readonly dependents?: boolean | undefined;

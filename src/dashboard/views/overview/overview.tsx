@@ -143,6 +143,7 @@ const LABELS: Readonly<Record<ProblemKind, { title: string; state: string }>> = 
   "failing-schedule": { title: "Failing schedule", state: "failed" },
   "stuck-flow": { title: "Stuck flow", state: "waiting" },
   "unsafe-replay": { title: "Check effects", state: "waiting" },
+  "dead-letter-limit": { title: "Dead letters at their limit", state: "failed" },
   "overdue-backup": { title: "Overdue backup", state: "failed" },
 };
 

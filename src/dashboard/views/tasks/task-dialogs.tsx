@@ -94,7 +94,7 @@ export function EventDialog({ task, onClose }: TaskDialogProps) {
     if (text === "") throw new Error("Enter the value as JSON. To send no value, enter null.");
     const value = parseJsonField("value", text);
     const { created } = await send<{ readonly created: boolean }>("POST", path, value);
-    return created ? `Sent ${name}.` : `The task already has ${name}, and keeps its first value.`;
+    return created ? `Sent ${name}.` : `The task already has this ${name} event.`;
   };
   return (
     <FormDialog title="Send an event" action="Send" send={sendEvent} onClose={onClose}>

@@ -79,7 +79,9 @@ export class ScopedCaller {
    */
   inOwnQueue(task: SubmitTaskRequest, field?: string): SubmitTaskRequest {
     this.requireQueue(task.queue, field);
-    return this.queues === undefined || task.queue !== "" ? task : { ...task, queue: DEFAULT_QUEUE };
+    return this.queues === undefined || task.queue !== ""
+      ? task
+      : { ...task, queue: DEFAULT_QUEUE };
   }
 
   /** @throws QueueError "not_found", also for a task in another queue */

@@ -20,6 +20,7 @@ import type {
 } from "../../../gen/mesh/v1/task_service.js";
 import { problemFrom } from "../../../rpc/transport/status.js";
 import { createTaskIdGenerator } from "../../../rpc/transport/task-ids.js";
+import { requireSelection } from "../../reads/task-filter.js";
 import { changeDeadLetters } from "../dead-letters.js";
 import type { CallOperation, ScopeRules, ScopedCaller } from "./caller.js";
 
@@ -254,6 +255,7 @@ async function changeTasks(
   caller: ScopedCaller,
   callOperation: CallOperation,
 ): Promise<ChangeTasksResponse> {
+  requireSelection(request);
   const filter = caller.filter(request.filter);
   if (filter === undefined) return { ids: [], nextCursor: "" };
   const filtered = { ...request, filter };

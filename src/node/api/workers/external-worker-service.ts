@@ -232,7 +232,8 @@ function checkWorkerHello(hello: ExternalWorkerHello): void {
   }
   const declared = hello.defaults?.items ?? [];
   const declaredTypes = new Set(declared.map(({ type }) => type));
-  const areOwn = declaredTypes.size === declared.length && declared.every(({ type }) => types.includes(type));
+  const areOwn =
+    declaredTypes.size === declared.length && declared.every(({ type }) => types.includes(type));
   requireThat(areOwn, "hello.defaults", "must have at most one item for each of hello.types");
   declared.forEach(checkDefaults);
   requireThat(labels.length <= maxLabels, "hello.labels", `must be at most ${maxLabels}`);

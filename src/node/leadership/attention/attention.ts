@@ -5,7 +5,11 @@ import { recentRatesOf, recentRatesRequest } from "../../../contract/resources/s
 import type { GetAttentionResponse } from "../../../gen/mesh/v1/attention.js";
 import type { WorkerCoverage } from "../../../gen/mesh/v1/cluster_service.js";
 import type { Registry } from "../../../platform/discovery/registry.js";
-import { isEligible, type QueuedRequirements, servesQueue } from "../../../queue/balancing/policy.js";
+import {
+  isEligible,
+  type QueuedRequirements,
+  servesQueue,
+} from "../../../queue/balancing/policy.js";
 import type { QueueLeader } from "../../../queue/leader/leader.js";
 import { isRedisFailure } from "../../../queue/redis/errors.js";
 import type { TaskReader } from "../../../queue/redis/reader.js";
@@ -19,6 +23,7 @@ import {
   assessQueue,
   DAY_MS,
   deadTaskProblems,
+  evictionProblems,
   replayProblems,
   scheduleProblems,
 } from "./problems.js";
@@ -128,6 +133,7 @@ export class Attention {
       ...this.#unserved.problems,
       ...assessed.flatMap((one) => one.problems),
       ...deadTasks.problems,
+      ...evictionProblems(this.#leader.deadLetterEviction, nowMs),
       ...replays,
       ...scheduleProblems(machine, nowMs),
       ...backupProblems(this.#parts.registry.watch.records(), Date.now()),

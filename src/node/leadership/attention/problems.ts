@@ -6,6 +6,7 @@ import { failedRuns } from "../../../contract/resources/schedule.js";
 import { REVERSAL_WARNING } from "../../../contract/retry-preview.js";
 import type { QueueSummary, WorkProblem } from "../../../gen/mesh/v1/attention.js";
 import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
+import type { DeadLetterEviction } from "../../../queue/leader/redis-pipeline/retention.js";
 import type { TaskReader } from "../../../queue/redis/reader.js";
 import { decodeRunState, definitionOf } from "../../../queue/redis/records/run-state.js";
 import { StateView } from "../../../queue/redis/records/state-view.js";
@@ -89,6 +90,17 @@ export async function replayProblems(reader: TaskReader, nowMs: number): Promise
     ({ count, queue, type }) =>
       `${countText(count, "task")} of type ${JSON.stringify(type)} in queue ${queue} may have repeated or skipped work in a replay or rollback: check the effects, and follow the task's notice`,
   );
+}
+
+export function evictionProblems(
+  eviction: DeadLetterEviction | undefined,
+  nowMs: number,
+): Problem[] {
+  if (eviction === undefined) return [];
+  const { setting, limit, count, atMs } = eviction;
+  if (setting === "maxBytes" && atMs < nowMs - DAY_MS) return [];
+  const message = `dead letters have reached retention.dead.${setting} (${limit}), so each new one deletes the oldest early: retry or drop some, or raise that limit`;
+  return [{ kind: "dead-letter-limit", message, queue: "", count, filter: { status: "dead" } }];
 }
 
 export interface DeadTaskProblems {

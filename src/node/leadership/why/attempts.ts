@@ -63,9 +63,7 @@ function placementReason(
     return reason("placement_unknown", message);
   }
   const { atMs, policy, assigned } = placement;
-  const eligible = placement.considered.filter(
-    (one) => isEligible(one, task),
-  );
+  const eligible = placement.considered.filter((one) => isEligible(one, task));
   const details = { nodes: eligible.map(consideredNode), atMs };
   const [only, ...others] = eligible;
   if (only !== undefined && others.length === 0) {

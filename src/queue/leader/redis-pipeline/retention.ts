@@ -78,7 +78,17 @@ interface SizeLimit {
   measured?: { readonly index: number; readonly maxBytes: number } | undefined;
 }
 
+/** A limit that removes dead letters before their age does. */
+export interface DeadLetterEviction {
+  readonly setting: "maxCount" | "maxBytes";
+  readonly limit: number;
+  readonly count: number;
+  /** When it was last found to be reached. */
+  readonly atMs: number;
+}
+
 export class Retention {
+  eviction: DeadLetterEviction | undefined;
   readonly #parts: RetentionParts;
   #timer: NodeJS.Timeout | undefined;
   /** Index of the removal that Redis has not applied yet. */
@@ -179,6 +189,7 @@ export class Retention {
       const finishedSets = sets.filter(
         ({ ownAge, queue }) => ownAge !== true && queue === undefined,
       );
+      this.#noteEviction(sets);
       const ownCutoffsMs = this.#cutoffsMs(true);
       const overridePlan = overrides.planRemovals(sets, (status) => ({
         maxCount: limitsOf(status, settings)?.maxCount ?? 0,
@@ -203,6 +214,25 @@ export class Retention {
     } finally {
       this.#isChecking = false;
     }
+  }
+
+  /** A set that has reached its count stays there, so the next leader finds it too. */
+  #noteEviction(sets: readonly FinishedTaskSet[]): void {
+    const { maxCount, maxBytes = 0 } = this.#parts.settings.dead;
+    const dead = sets.filter(
+      ({ status, queue }) => status === TaskStatus.DEAD && queue === undefined,
+    );
+    const found = {
+      count: Math.max(0, ...dead.map(({ count }) => count)),
+      atMs: this.#parts.now(),
+    };
+    if (
+      this.#sizeLimits.some((one) => one.status === TaskStatus.DEAD && one.cutoffMs !== undefined)
+    )
+      this.eviction = { ...found, setting: "maxBytes", limit: maxBytes };
+    else if (found.count >= Math.max(1, maxCount))
+      this.eviction = { ...found, setting: "maxCount", limit: maxCount };
+    else if (found.count === 0 || this.eviction?.setting === "maxCount") this.eviction = undefined;
   }
 
   /**

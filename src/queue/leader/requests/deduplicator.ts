@@ -13,7 +13,13 @@ import type { SpeculativeState } from "../scheduler/speculative-state.js";
 
 export type SubmissionReader = Pick<
   TaskReader,
-  "readAtIndex" | "uniqueKeyOwners" | "newestWithKey" | "getTask" | "existing" | "idempotent" | "typesOf"
+  | "readAtIndex"
+  | "uniqueKeyOwners"
+  | "newestWithKey"
+  | "getTask"
+  | "existing"
+  | "idempotent"
+  | "typesOf"
 >;
 
 /** Reports how much of the log Redis has applied. */
@@ -171,10 +177,14 @@ export class Deduplicator {
     matchingFinished: readonly TaskDefinition[],
   ): Promise<TaskDefinition[] | undefined> {
     const { reader } = this.#parts;
-    const isTyped = (task: TaskDefinition): boolean => task.keyScope === KeyScope.TYPE && this.findRecent(task) === undefined;
+    const isTyped = (task: TaskDefinition): boolean =>
+      task.keyScope === KeyScope.TYPE && this.findRecent(task) === undefined;
     const typed = submitted.filter(isTyped);
-    const keysOf = (name: "idempotencyKey" | "uniqueKey"): string[] => typed.flatMap((task) => task[name] || []);
-    const matching = matchingFinished.filter(isTyped).map((task) => ({ ...task, keyScope: undefined }));
+    const keysOf = (name: "idempotencyKey" | "uniqueKey"): string[] =>
+      typed.flatMap((task) => task[name] || []);
+    const matching = matchingFinished
+      .filter(isTyped)
+      .map((task) => ({ ...task, keyScope: undefined }));
     const [byKey, byUniqueKey, byId] = await Promise.all([
       this.#readKeys(keysOf("idempotencyKey")),
       this.#readIfAny(keysOf("uniqueKey"), (keys) => reader.uniqueKeyOwners(keys)),

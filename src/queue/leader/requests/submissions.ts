@@ -342,9 +342,32 @@ export class Submissions {
   currentTaskOf({ task, ownOptions }: Schedule): TaskDefinition | undefined {
     if (task === undefined || ownOptions === undefined) return task;
     const { defaults, declarations } = this.#parts;
-    const request = declarations.withDefaults({ ...requestOf(ownOptions), type: task.type, queue: task.queue });
-    const { priority, maxAttempts, backoff, timeoutMs, requires, deadlineMs, concurrencyKey, retention } = defineTask(request, ulid(), 0, defaults);
-    return { ...task, priority, maxAttempts, backoff, timeoutMs, requires, deadlineMs, concurrencyKey, retention };
+    const request = declarations.withDefaults({
+      ...requestOf(ownOptions),
+      type: task.type,
+      queue: task.queue,
+    });
+    const {
+      priority,
+      maxAttempts,
+      backoff,
+      timeoutMs,
+      requires,
+      deadlineMs,
+      concurrencyKey,
+      retention,
+    } = defineTask(request, ulid(), 0, defaults);
+    return {
+      ...task,
+      priority,
+      maxAttempts,
+      backoff,
+      timeoutMs,
+      requires,
+      deadlineMs,
+      concurrencyKey,
+      retention,
+    };
   }
 
   staleFenceError(parent: string, fence: number): QueueError | undefined {

@@ -119,7 +119,8 @@ export class TypeDeclarations {
       else this.#connected.delete(type);
       this.#record(type);
       this.#summaries.delete(type);
-      haveClaimsChanged ||= claimsBefore !== [...(this.#summaryOf(type)?.claims ?? [])].sort().join();
+      haveClaimsChanged ||=
+        claimsBefore !== [...(this.#summaryOf(type)?.claims ?? [])].sort().join();
     }
     return haveClaimsChanged;
   }
@@ -167,7 +168,9 @@ function summarize(recorded: readonly TypeDefaults[], connected: readonly TypeDe
   }
   // A worker with a scoped token must not attract other callers' tasks, or set their options.
   const latest = [...recorded, ...connected].findLast(isGeneral);
-  const routes = [...new Set([...connected, ...(latest ? [latest] : [])].filter(isGeneral).map(queueOf))];
+  const routes = [
+    ...new Set([...connected, ...(latest ? [latest] : [])].filter(isGeneral).map(queueOf)),
+  ];
   return { byQueue, latest, routes, claims };
 }
 
@@ -175,7 +178,10 @@ function queueOf({ queue }: TypeDefaults): string {
   return queue || DEFAULT_QUEUE;
 }
 
-function routeOf({ type, acceptsUnknownType }: SubmitTaskRequest, routes: readonly string[]): string {
+function routeOf(
+  { type, acceptsUnknownType }: SubmitTaskRequest,
+  routes: readonly string[],
+): string {
   // The submitter's own definition has no queue.
   if (acceptsUnknownType === true || routes.includes(DEFAULT_QUEUE)) return DEFAULT_QUEUE;
   if (routes.length <= 1) return routes[0] ?? DEFAULT_QUEUE;

@@ -482,6 +482,14 @@ function kindOf(hello: WorkerHello): string {
   if (!isExternalWorker(nodeId)) return nodeId;
   // A digest is quicker to compare than up to a thousand types.
   const ownQueues = hello.defaults?.items.map(({ queue }) => queue);
-  const capabilities = JSON.stringify([types, heldTypes, fallback, labels, onlyLabel, queues, ownQueues]);
+  const capabilities = JSON.stringify([
+    types,
+    heldTypes,
+    fallback,
+    labels,
+    onlyLabel,
+    queues,
+    ownQueues,
+  ]);
   return createHash("sha256").update(capabilities).digest("base64");
 }

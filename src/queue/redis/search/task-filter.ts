@@ -13,6 +13,7 @@ import { CIPHERTEXT_PREFIX } from "../../../security/encryption/cipher.js";
 import type { Keyring } from "../../../security/encryption/keyring.js";
 import { StateView } from "../records/state-view.js";
 import { storedWaitReason } from "../records/task-view.js";
+import { TextPattern } from "./text-pattern.js";
 import { payloadText } from "../../../wire/payload.js";
 
 /** Selects tasks that match every field that is set. A non-empty list matches any of its values. */
@@ -41,6 +42,8 @@ export interface TaskFilter {
   readonly label?: string | undefined;
   /** A task ID, or text to find in the data, metadata, keys or the error of any attempt. */
   readonly text?: string | undefined;
+  /** `text` must not be part of a longer word or address. */
+  readonly isWholeText?: boolean | undefined;
   /** Text in the name, message or code of the error or of its causes. */
   readonly error?: string | undefined;
   /** Selects the dead tasks of an error group. See `errorGroupOf`. */
@@ -76,9 +79,13 @@ export class TaskMatcher {
     this.#queues = setOf(filter.queues);
     this.#workerIds = setOf(filter.workerIds);
     this.#error = patternOf(filter.error);
-    this.#text = patternOf(filter.text);
+    this.#text = patternOf(filter.text, filter.isWholeText);
     const word = /^\d+$/.test(filter.text ?? "") && new RegExp(`(?<!\\d)${filter.text}(?!\\d)`);
-    this.#number = word ? { isIn: (text) => word.test(text) } : undefined;
+    const number =
+      filter.isWholeText === true
+        ? this.#text
+        : word && { isIn: (text: string) => word.test(text) };
+    this.#number = word && number ? number : undefined;
   }
 
   /**
@@ -209,6 +216,7 @@ function mayContain(bytes: Buffer | undefined, text: TextPattern): boolean {
 }
 
 export function isSet(value: TaskFilter[keyof TaskFilter]): boolean {
+  if (typeof value === "boolean") return false;
   return typeof value === "number" || (value !== undefined && value.length > 0);
 }
 
@@ -216,78 +224,8 @@ function setOf<T>(values: readonly T[] | undefined): ReadonlySet<T> | undefined 
   return values === undefined || values.length === 0 ? undefined : new Set(values);
 }
 
-function patternOf(text: string | undefined): TextPattern | undefined {
-  return text === undefined || text === "" ? undefined : new TextPattern(text);
-}
-
-// Text search in strings and in undecoded bytes from Redis.
-
-const REGEX_SPECIAL = /[\\^$.*+?()[\]{}|/-]/;
-const JSON_PUNCTUATION = /\s*([:,{}[\]])\s*/;
-const JSON_SPACE = "[ \\t\\r\\n]*";
-
-/** Finds a substring. It ignores case, and the way in which an encoder has escaped or spaced JSON. */
-class TextPattern {
-  readonly #textRegex: RegExp;
-  readonly #bytesRegex: RegExp;
-
-  constructor(text: string) {
-    const forms = [literalPattern(text), Array.from(text, jsonPattern).join("")];
-    const source = (text.includes('"') ? [...forms, fragmentPattern(text)] : forms).join("|");
-    this.#textRegex = new RegExp(source);
-    this.#bytesRegex = new RegExp(Buffer.from(source).toString("latin1"));
-  }
-
-  isIn(text: string): boolean {
-    return this.#textRegex.test(text);
-  }
-
-  /** Whether the UTF-8 bytes contain the text. */
-  isInBytes(bytes: Buffer): boolean {
-    return this.#bytesRegex.test(bytes.toString("latin1"));
-  }
-}
-
-function literalPattern(text: string): string {
-  return Array.from(text, characterPattern).join("");
-}
-
-/** Matches a piece of JSON, also if it is inside a JSON string, as a job's arguments can be. */
-function fragmentPattern(text: string): string {
-  const asWritten = (character: string): string =>
-    character === '"' ? '\\\\?"' : character === "\\" ? "\\\\" : jsonPattern(character);
-  return text
-    .split(JSON_PUNCTUATION)
-    .filter((part) => part !== "")
-    .map((part) => Array.from(part, asWritten).join(""))
-    .join(JSON_SPACE);
-}
-
-/** Matches a character in a JSON string. Encoders differ in what they escape, except for letters and digits. */
-function jsonPattern(character: string): string {
-  if (/\w/.test(character)) return characterPattern(character);
-  const escape = (unit: string): string =>
-    `\\\\{1,2}${literalPattern(`u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`)}`;
-  const forms = [
-    literalPattern(JSON.stringify(character).slice(1, -1)),
-    ...casesOf(character).map((one) => one.split("").map(escape).join("")),
-  ];
-  if (character === "/") forms.push(literalPattern("\\/"));
-  return `(?:${forms.join("|")})`;
-}
-
-function characterPattern(character: string): string {
-  const cases = casesOf(character);
-  if (cases.length === 1) return REGEX_SPECIAL.test(character) ? `\\${character}` : character;
-  // A class cannot hold a character of several bytes.
-  return /\w/.test(character) ? `[${cases.join("")}]` : `(?:${cases.join("|")})`;
-}
-
-/** Omits the forms of several characters, such as "SS" for "ß". */
-function casesOf(character: string): string[] {
-  const upper = character.toUpperCase();
-  const cases = new Set([character, character.toLowerCase(), upper, upper.toLowerCase()]);
-  return [...cases].filter(({ length }) => length === character.length);
+function patternOf(text: string | undefined, isWhole = false): TextPattern | undefined {
+  return text === undefined || text === "" ? undefined : new TextPattern(text, isWhole);
 }
 
 // Groups similar errors, so that many dead tasks can be summarized by cause.

@@ -169,7 +169,9 @@ export class TaskSearch extends TaskStore {
     const names = [
       key,
       ...queues.map((queue) => scopedKey({ keyScope: KeyScope.QUEUE, queue, type: "" }, key)),
-      ...(types.length > 0 ? types : this.knownTypes()).map((type) => scopedKey({ keyScope: KeyScope.TYPE, queue: "", type }, key)),
+      ...(types.length > 0 ? types : this.knownTypes()).map((type) =>
+        scopedKey({ keyScope: KeyScope.TYPE, queue: "", type }, key),
+      ),
     ];
     // A search also finds the task of a key that has expired.
     return [...new Set((await this.idempotent(names, 0)).values())];

@@ -16,7 +16,6 @@ import { loadConfig } from "../../../../src/platform/config/load.js";
 import { VERSION } from "../../../../src/platform/config/version.js";
 import { runProgram } from "../../../support/run-program.js";
 import { configOf, objectsIn } from "./release.js";
-import { NEW_MESH_RETENTION } from "../../../../src/platform/config/new-mesh.js";
 
 const MANAGED = "rediss://:secret@cache.example:6379";
 const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-chart-"));
@@ -174,31 +173,34 @@ describe.skipIf(spawnSync("helm", ["version"]).status !== 0)("the chart (needs h
     expect(output).toContain("pass --namespace queue");
   });
 
-  test.for([
-    [undefined, NEW_MESH_RETENTION],
-    [{ retention: { completed: NEW_MESH_RETENTION } }, NEW_MESH_RETENTION],
-    [{}, {}],
-  ] as const)("with the installed config %j, retains by %j", async ([installed, expected]) => {
-    const server = await serveConfigMap(installed);
-    const options = [
-      ...values,
-      "--dry-run=server",
-      "--is-upgrade",
-      "--kubeconfig=/dev/null",
-      "--disable-openapi-validation",
-      "--set=rolloutGuard.enabled=false,podDisruptionBudget.enabled=false",
-      `--kube-apiserver=${server}`,
-    ];
+  test.for([undefined, { mesh: "first" }])(
+    "keeps the installed ConfigMap %j",
+    async (installed) => {
+      const server = await serveConfigMap(installed);
+      const options = [
+        ...values,
+        "--dry-run=server",
+        "--is-upgrade",
+        "--kubeconfig=/dev/null",
+        "--disable-openapi-validation",
+        "--set=rolloutGuard.enabled=false,podDisruptionBudget.enabled=false",
+        `--kube-apiserver=${server}`,
+      ];
 
-    const { ok, output } = await runProgram("helm", ["template", "any", CHART_FOLDER, ...options]);
+      const { ok, output } = await runProgram("helm", [
+        "template",
+        "any",
+        CHART_FOLDER,
+        ...options,
+      ]);
 
-    expect(ok, output).toBe(true);
-    const all = objectsIn(output);
-    const text = configOf(all("StatefulSet")[0].spec.template);
-    const firstText = installed === undefined ? text : JSON.stringify(installed);
-    expect(all("ConfigMap")[0].data["cluster.config.json"]).toBe(firstText);
-    expect(valueAt(JSON.parse(text), ["retention", "completed"])).toEqual(expected);
-  });
+      expect(ok, output).toBe(true);
+      const all = objectsIn(output);
+      const text = configOf(all("StatefulSet")[0].spec.template);
+      const firstText = installed === undefined ? text : JSON.stringify(installed);
+      expect(all("ConfigMap")[0].data["cluster.config.json"]).toBe(firstText);
+    },
+  );
 });
 
 /** Starts as much of a Kubernetes API server as Helm's `lookup` needs, and returns its URL. */

@@ -3,8 +3,14 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { ulid } from "ulid";
-import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
-import { type Client, connect } from "../../../../src/sdk/client/index.js";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
+import { TaskAction } from "../../../../src/gen/mesh/v1/task_selection.js";
+import {
+  type Client,
+  connect,
+  defineTasks,
+  task as defineTask,
+} from "../../../../src/sdk/client/index.js";
 import { createWorker, type Worker } from "../../../../src/sdk/worker/index.js";
 import { updateKeyFile, newKey } from "../../../../src/security/encryption/key-file.js";
 import { COMPACTING } from "../../../support/compacting.js";
@@ -268,28 +274,67 @@ describe("keys", () => {
     ).toBe(1);
   });
 
-  test("report a conflict with a task of another type, unless they are scoped by type", async () => {
-    const options = { uniqueKey: "photo", delayMs: HOUR_MS };
-    const thumb = await client.submit("echo", 1, options);
-    expect(await client.submit("other", 1, { ...options, keyScope: "mesh" })).toMatchObject({
-      id: thumb.id,
-      differs: ["type"],
-    });
+  test.each(["uniqueKey", "idempotencyKey"])("belong to their type: %s", async (key) => {
+    const options = { [key]: "order-17", delayMs: HOUR_MS };
+    const [charge, receipt] = await Promise.all([
+      client.submit("echo", 1, options),
+      client.submit("other", 1, options),
+    ]);
+
+    expect([charge.created, receipt.created]).toEqual([true, true]);
     expect(
       await mesh.http.submit({ type: "echo", data: 1, queue: "meta", ...options }),
-    ).toMatchObject({
-      differs: ["queue"],
-      warnings: [expect.stringContaining("keyScope")],
+    ).toMatchObject({ id: charge.id, keyScope: "type", differs: ["queue"] });
+    expect(await client.find({ [key]: "order-17", type: "other" })).toMatchObject({
+      id: receipt.id,
     });
+    expect(await client.cancelMany({ [key]: "order-17" })).toBe(2);
+  });
 
-    for (const key of ["uniqueKey", "idempotencyKey"]) {
-      const scoped = { [key]: "photo", keyScope: "type", delayMs: HOUR_MS } as const;
-      const one = await client.submit("echo", 1, scoped);
-      const other = await client.submit("other", 1, scoped);
-      expect([one.created, other.created]).toEqual([true, true]);
-      expect((await client.submit("other", 1, scoped)).id).toBe(other.id);
-      expect(await client.find({ [key]: "photo", type: "other" })).toMatchObject({ id: other.id });
-    }
+  // Earlier releases stored every key in that scope.
+  test.each(["uniqueKey", "idempotencyKey"])(
+    "match a task of their type in the scope of the mesh: %s",
+    async (key) => {
+      const options = { [key]: "photo", delayMs: HOUR_MS };
+      const thumb = await client.submit("echo", 1, { ...options, keyScope: "mesh" });
+
+      expect(await client.get(thumb.id)).toMatchObject({ keyScope: "mesh" });
+      expect(await client.submit("other", 1, { ...options, keyScope: "mesh" })).toMatchObject({
+        id: thumb.id,
+        differs: ["type"],
+      });
+      expect(await client.submit("echo", 1, options)).toMatchObject({ id: thumb.id });
+      const batch = await client.submitMany([{ type: "echo", data: 1, ...options }], {
+        atomic: true,
+      });
+      expect(batch).toMatchObject([{ handle: { id: thumb.id } }]);
+      expect(await client.submit("other", 1, options)).toMatchObject({ created: true });
+    },
+  );
+
+  test("have the scope of a schedule with the same key", async () => {
+    const [cron, uniqueKey] = ["0 0 1 1 *", "sync"];
+    await client.schedules.put("sync", {
+      cron,
+      task: { type: "gated", uniqueKey, keyScope: "mesh" },
+    });
+    await client.schedules.put("sync", { cron, task: { type: "gated", uniqueKey } });
+
+    const manual = await client.submit("gated", "sync", { uniqueKey, delayMs: HOUR_MS });
+
+    expect(await client.schedules.run("sync")).toMatchObject({ id: manual.id });
+    await client.schedules.delete("sync");
+  });
+
+  test("find a task whose type has never had a worker", async () => {
+    const definer = await connect({
+      nodes: mesh.addressOf("n2"),
+      tasks: defineTasks({ later: defineTask() }),
+    });
+    onTestFinished(() => definer.close());
+    const { id } = await definer.submit("later", 1, { idempotencyKey: "early", delayMs: HOUR_MS });
+
+    expect(await client.find({ idempotencyKey: "early" })).toMatchObject({ id });
   });
 
   test("must have a value in a bulk action, which would otherwise select every task", async () => {
@@ -300,6 +345,81 @@ describe("keys", () => {
     await expect(client.deleteMany({})).rejects.toMatchObject({ field: "filter" });
   });
 });
+
+test("an empty list selects nothing, and every task needs all: true", async () => {
+  const { id } = await client.submit("echo", 1, { delayMs: HOUR_MS });
+  const collect = async (items: AsyncIterable<unknown>) => {
+    const all = [];
+    for await (const item of items) all.push(item);
+    return all;
+  };
+  const post = (path: string, body: object) => mesh.http.call("POST", path, body);
+
+  expect(await collect(client.watch({ ids: [] }))).toEqual([]);
+  expect(await collect(client.list({ queue: [] }))).toEqual([]);
+  expect(await client.find({ type: [] })).toBeUndefined();
+  expect(await client.cancelMany({ status: "scheduled", queue: [] })).toBe(0);
+  expect(await client.previewMany("cancel", { type: [] })).toMatchObject({ ids: [] });
+  for (const selection of [{ ids: [] }, { filter: { queue: [] } }])
+    expect(await post("/tasks/actions", { action: "cancel", ...selection })).toMatchObject({
+      body: { count: 0 },
+    });
+  expect(await post("/dead-letters/retry", { ids: [] })).toMatchObject({ body: { retried: 0 } });
+  expect(() => client.watch({ queue: "" })).toThrow("queue must be a non-empty string");
+  expect(await post("/tasks/actions", { action: "cancel", filter: {} })).toMatchObject({
+    status: 422,
+    body: { detail: expect.stringContaining("all: true") },
+  });
+  const everything = { action: TaskAction.CANCEL, filter: undefined, limit: 0, cursor: "" };
+  await expect(callMesh(mesh, "changeTasks", everything)).rejects.toThrow("all: true");
+  expect(await client.get(id)).toMatchObject({ status: "scheduled" });
+
+  expect(await client.cancelMany({ all: true })).toBeGreaterThan(0);
+  expect(await client.get(id)).toMatchObject({ status: "cancelled" });
+});
+
+test("a bulk action matches only whole words and addresses", async () => {
+  const address = "ada@example.com";
+  const hers = [
+    address,
+    `Ada <${address.toUpperCase()}>`,
+    `Write to ${address}.`,
+    `Dear\n${address}\n`,
+    `'${address}'`,
+    `${LARGE_DATA} n${address} ${address}`,
+  ];
+  const others = [
+    `n${address}`,
+    `${address}.au`,
+    `x.${address}`,
+    `o'${address}`,
+    `x+${address}`,
+    `é${address}`,
+    `${address}-mail.org`,
+    `${address}é`,
+  ];
+  const submit = (to: string) => client.submit("echo", { to }, { delayMs: HOUR_MS });
+  const [herTasks] = await Promise.all([hers, others].map((list) => Promise.all(list.map(submit))));
+
+  const { ids } = await client.previewMany("cancel", { text: address });
+
+  expect(ids.toSorted()).toEqual(herTasks!.map(({ id }) => id).toSorted());
+  expect(await client.cancelMany({ text: address })).toBe(hers.length);
+  expect(await client.deleteMany({ text: address })).toBe(hers.length);
+});
+
+test.each([undefined, "first"])(
+  "an event with the ID %s is rejected if its value differs from the stored one",
+  async (eventId) => {
+    const { id } = await client.submit("echo", 1, { delayMs: HOUR_MS });
+    const send = (value: unknown) => client.sendEvent(id, "approval", value, { eventId });
+    if (eventId !== undefined) await client.sendEvent(id, "approval", 0, { eventId: "earlier" });
+
+    expect(await send({ by: "ada", approved: false })).toEqual({ created: true });
+    await expect(send({ by: "ada", approved: true })).rejects.toMatchObject({ code: "key_reused" });
+    expect(await send({ approved: false, by: "ada" })).toEqual({ created: false });
+  },
+);
 
 describe("an edit", () => {
   test("reaches the handler of a delayed task", async () => {
@@ -431,7 +551,7 @@ test(
     for (const id of [overriding, newest]) expect((await client.get(id)).status).toBe("completed");
     const { retention, weight } = await client.queues.limit("counted", { retention: null });
     expect({ retention, weight }).toEqual({ retention: undefined, weight: 2 });
-    const cleared = { retention: null, concurrency: null };
+    const cleared = { retention: null, weight: null };
     expect(await mesh.http.expectOk("PUT", "/queues/counted", cleared)).toMatchObject({
       weight: 1,
     });
@@ -477,4 +597,22 @@ test("a failed step is listed, and a retry from it discards its tries", async ()
   await mesh.http.expectOk("POST", `/tasks/${id}/retry?fromStep=charge`);
   await mesh.http.waitUntilFinished(id);
   expect(await client.stepFailures(id)).toMatchObject(failures);
+});
+
+test("over gRPC, a limit that is 0 or absent stays", async () => {
+  await client.queues.limit("partial", { concurrency: 5, perKey: { ordered: true } });
+  const limit = (weight: number) =>
+    callMesh(mesh, "limitQueue", {
+      name: "partial",
+      limits: { concurrency: 0, rate: undefined, weight },
+    });
+
+  await limit(3);
+
+  expect(await client.queues.get("partial")).toMatchObject({
+    concurrency: 5,
+    weight: 3,
+    perKey: { ordered: true },
+  });
+  await expect(limit(0)).rejects.toMatchObject({ field: "limits" });
 });

@@ -7,6 +7,7 @@ import { ConfigError } from "../../../../src/platform/config/errors.js";
 import { maskPassword } from "../../../../src/platform/config/explain.js";
 import { configLeaves } from "../../../../src/platform/config/leaves.js";
 import { loadConfig, type LoadOptions } from "../../../../src/platform/config/load.js";
+import { localEnvironment } from "../../../../src/platform/config/local-defaults.js";
 import { variableOf } from "../../../../src/platform/config/environment.js";
 import { endpointOf, formatEndpoint } from "../../../../src/platform/redis/endpoint.js";
 
@@ -432,4 +433,20 @@ describe("errors", () => {
     expect(maskPassword("redis://user:se:cr/et@host")).toBe("redis://user:***@host");
     expect(maskPassword("redis://host:6379")).toBe("redis://host:6379");
   });
+});
+
+test("the defaults are those of production, which only a local mesh shortens", () => {
+  const valuesOf = ({ config: { retries, worker } }: ReturnType<typeof load>) => [
+    retries.maxAttempts,
+    retries.backoff.maxMs,
+    worker.builtinTypes,
+  ];
+
+  expect(valuesOf(load({ packageRoot: undefined }))).toEqual([20, 3_600_000, false]);
+  expect(load().config.retention.dead.maxAgeMs).toBe(180 * 86_400_000);
+  const local = load({ isLocal: true });
+  expect(valuesOf(local)).toEqual([3, 60_000, true]);
+  expect(valuesOf(load({ env: localEnvironment(local.config) }))).toEqual(valuesOf(local));
+  writeConfig({ retries: { maxAttempts: 7 } });
+  expect(valuesOf(load({ isLocal: true }))).toEqual([7, 60_000, true]);
 });

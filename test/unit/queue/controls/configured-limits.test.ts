@@ -71,9 +71,7 @@ test("workerWaitMs waits for mesh version 5", () => {
     { run: () => expect.fail(), reject: () => expect.fail() },
     () => 4,
   );
-  expect(() => controls.setLimits(undefined, "mail", mail)).toThrow(
-    "workerWaitMs requires mesh version 5",
-  );
+  expect(() => controls.setLimits(undefined, "mail", mail)).toThrow("requires mesh version 5");
 
   applyConfig(table, { mail });
   expect(table.limitsOf("mail")).toEqual(mail);

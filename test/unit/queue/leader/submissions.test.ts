@@ -70,6 +70,8 @@ function createFixture() {
       },
     },
     flowControl: new FlowController({ monotonicMs: () => 0, redisLagMs: () => 0 }),
+    declarations: { withDefaults: (request) => request },
+    onAccepted: () => undefined,
     admission: { admitWrite: () => undefined },
     table: new AssignmentTable(),
     committedLog: { appliedIndex: () => applied.index },

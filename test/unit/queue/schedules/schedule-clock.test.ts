@@ -53,6 +53,7 @@ class ScheduleLog {
       table: this.table,
       now: () => Date.now(),
       waitingFires: () => this.waiting,
+      taskOf: ({ task }) => task,
       fire: (fires) => {
         for (const fire of fires) {
           if (!commit(fire)) continue;

@@ -47,8 +47,7 @@ from .base import DEFAULT_TIMEOUT_SECONDS, Client, positive_seconds
 from .handle import Handle
 from .invoking import ainvoke, invoke
 from .middleware import Chain
-from .option_values import warn_caller
-from .options import Options, Submission, as_sequence, unknown_option
+from .options import Options, Submission, unknown_option
 from .preview import BulkAction, BulkPreview, BulkResult, apply_preview, preview_tasks
 from .queues import Queues
 from .schedules import Schedules
@@ -316,27 +315,27 @@ class App(Client):
     def list(
         self,
         *,
-        status: Status | Sequence[Status] = (),
-        type: str | Sequence[str] = (),
-        queue: str | Sequence[str] = (),
+        status: Status | Sequence[Status] | None = None,
+        type: str | Sequence[str] | None = None,
+        queue: str | Sequence[str] | None = None,
         text: str = "",
         concurrency_key: Key | None = None,
         unique_key: Key | None = None,
         debounce_key: Key | None = None,
         idempotency_key: Key | None = None,
         parent: str | None = None,
-        worker: str | Sequence[str] = (),
+        worker: str | Sequence[str] | None = None,
         error: str = "",
         since: datetime | None = None,
         until: datetime | None = None,
         finished_since: datetime | None = None,
         finished_until: datetime | None = None,
-        waiting_for: WaitReason | Sequence[WaitReason] = (),
+        waiting_for: WaitReason | Sequence[WaitReason] | None = None,
         job_id: Key | None = None,
         job_name: Key | None = None,
         order: Literal["newest", "oldest"] = "newest",
     ) -> Listing[TaskInfo]:
-        """Lists tasks that match every filter. Supports `for` and `async for`.
+        """Lists tasks that match every filter; an empty list matches none. Supports `for` and `async for`.
 
         :param text: a task ID, a key, or text to find in data, metadata and errors
         :param parent: the ID of the task that submitted them
@@ -433,21 +432,22 @@ class App(Client):
     def watch(
         self,
         *,
-        ids: Sequence[str] = (),
-        type: str = "",
-        queue: str = "",
+        ids: Sequence[str] | None = None,
+        type: str | None = None,
+        queue: str | None = None,
         last_event_id: str | None = None,
     ) -> Watch:
         """Streams task changes, once each and in order. Supports `for` and `async for`.
 
+        :param ids: if it is empty, the watch finishes immediately
         :param last_event_id: resume after the change with this `event_id`; default: start now
         """
-        request = WatchTasksRequest()
-        filters: dict[str, Any] = {"ids": as_sequence(ids), "type": type, "queue": queue}
-        for name, value in filters.items():
-            with converting(name, value, "a list of task IDs" if name == "ids" else "a string"):
-                request.MergeFrom(WatchTasksRequest(**{name: value}))
-        return Watch(self.connection, request, last_event_id)
+        task_filter = filter_of({"ids": ids, "type": type, "queue": queue})
+        request = WatchTasksRequest(ids=task_filter.ids if task_filter else ())
+        for name, value in (("type", type), ("queue", queue)):
+            with converting(name, value, "a string"):
+                request.MergeFrom(WatchTasksRequest(**cast(Any, {name: value})))
+        return Watch(self.connection, request, last_event_id, is_empty=task_filter is None)
 
     @property
     def queues(self) -> Queues:

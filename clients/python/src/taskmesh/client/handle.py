@@ -190,7 +190,8 @@ class Handle(Generic[R]):
         """Delivers a value to `wait_for_event`, even if the task is not waiting yet.
 
         :param event_id: queues the event behind earlier ones of its name, and makes a resend safe
-        :returns: False if the task already has an event with this ID or, without an ID, this name
+        :returns: False for a resend
+        :raises RefusedError: "key_reused" if an event with the same name and ID has another value
         """
         request = self._event_request(name, value, event_id)
         return self._connection.background.run(self._write(self._send_event, request))

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 from ..errors import converting
-from ..gen.task_selection_pb2 import ChangeTasksRequest, PreviewTasksRequest
+from ..gen.task_selection_pb2 import ChangeTasksRequest, PreviewTasksRequest, TaskFilter
 from ..transport.connection import Connection
-from .search import MAX_IDS, filter_of, strict_filter_of
+from .search import MAX_IDS, strict_filter_of
 
 BulkAction = Literal["cancel", "retry", "delete"]
 PREVIEW_VERSION = 9
@@ -45,9 +45,10 @@ class BulkResult:
 
 
 async def preview_tasks(connection: Connection, blank: BulkPreview) -> BulkPreview:
-    if blank.filters.get("ids") in ([], ()):
+    task_filter = strict_filter_of(blank.filters)
+    if task_filter is None:
         return blank
-    return await _read(connection, blank, list(strict_filter_of(blank.filters).ids) or None)
+    return await _read(connection, blank, list(task_filter.ids) or None)
 
 
 async def apply_preview(connection: Connection, preview: BulkPreview) -> BulkResult:
@@ -97,7 +98,7 @@ async def _pages(
             dependents=base.dependents,
             as_of_ms=base.as_of_ms,
         )
-    request.filter.CopyFrom(filter_of(base.filters))
+    request.filter.CopyFrom(strict_filter_of(base.filters) or TaskFilter())
 
     async def send() -> Any:
         await connection.require_version("preview", PREVIEW_VERSION)

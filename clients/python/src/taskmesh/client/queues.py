@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, fields
+from types import EllipsisType
+from typing import Any, Self
 
 from ..errors import converting, invalid
 from ..gen import queue_pb2, queue_service_pb2
@@ -16,6 +17,15 @@ from .variants import variants
 
 PAGE_SIZE = 100
 STATES = ("scheduled", "pending", "running", "completed", "dead", "cancelled")
+#: The names by which the mesh knows the limits, if they differ from those of the arguments.
+WIRE_NAMES = {
+    "per_key": "perKey",
+    "worker_wait": "workerWaitMs",
+    "completed": "completedMs",
+    "dead": "deadMs",
+    "completed_count": "completedCount",
+    "dead_count": "deadCount",
+}
 
 
 @dataclass(frozen=True)
@@ -28,8 +38,20 @@ class Rate:
     burst: int = 0
 
 
+class _Limits:
+    """Remembers which fields its constructor was given, because a change keeps the others."""
+
+    _given: frozenset[str]
+
+    def __new__(cls, *args: object, **kwargs: object) -> Self:
+        limits = super().__new__(cls)
+        positional = [one.name for one in fields(cls)][: len(args)]  # type: ignore[arg-type]
+        object.__setattr__(limits, "_given", frozenset([*positional, *kwargs]))
+        return limits
+
+
 @dataclass(frozen=True)
-class PerKey:
+class PerKey(_Limits):
     """Limits that apply separately to each `concurrency_key` in a queue."""
 
     #: Maximum concurrent tasks per key, or None for no limit.
@@ -40,7 +62,7 @@ class PerKey:
 
 
 @dataclass(frozen=True)
-class QueueRetention:
+class QueueRetention(_Limits):
     """How long, and how many, finished tasks a queue keeps. `dead` also covers cancelled tasks."""
 
     completed: Duration | None = None
@@ -119,42 +141,28 @@ class Queues:
         self,
         name: str,
         *,
-        concurrency: int = 0,
-        rate: Rate | None = None,
-        weight: int | None = None,
-        per_key: PerKey | None = None,
-        retention: QueueRetention | None = None,
-        worker_wait: Duration | None = None,
+        concurrency: int | EllipsisType | None = ...,
+        rate: Rate | EllipsisType | None = ...,
+        weight: int | EllipsisType | None = ...,
+        per_key: PerKey | EllipsisType | None = ...,
+        retention: QueueRetention | EllipsisType | None = ...,
+        worker_wait: Duration | EllipsisType | None = ...,
     ) -> Queue:
-        """Replaces the limits of the queue. Omitted limits are removed, except the last three.
+        """Changes the limits that you pass, also within `per_key` and `retention`, and keeps the
+        others. None removes a limit.
 
-        :param per_key: None keeps the current per-key limits, and `PerKey()` removes them
-        :param retention: likewise; it applies to tasks that are submitted from now on. If it is
-            the only argument, the other limits are kept.
-        :param worker_wait: how long due tasks may have no worker before that is reported. None
-            keeps the current value, and 0 restores the default of one minute.
+        :param retention: applies to tasks that are submitted from now on
+        :param worker_wait: how long due tasks may have no worker before that is reported
         """
-        limits = queue_pb2.QueueLimits(per_key=_wire_per_key(per_key))
-        with converting("concurrency", concurrency, "a positive integer, or 0 for no limit"):
-            limits.MergeFrom(queue_pb2.QueueLimits(concurrency=concurrency))
-        with converting("rate", rate, "a Rate, such as Rate(10, per=1)"):
-            limits.MergeFrom(queue_pb2.QueueLimits(rate=_wire_rate(rate)))
-        with converting("weight", weight, "a positive integer"):
-            limits.MergeFrom(queue_pb2.QueueLimits(weight=weight))
-        if retention is not None:
-            with converting("retention", retention, "a QueueRetention without negative values"):
-                rule = queue_pb2.QueueRetention(
-                    completed_ms=optional_ms(retention.completed),
-                    dead_ms=optional_ms(retention.dead),
-                    completed_count=retention.completed_count,
-                    dead_count=retention.dead_count,
-                )
-                limits.MergeFrom(queue_pb2.QueueLimits(retention=rule))
-        if worker_wait is not None:
-            with converting("worker_wait", worker_wait, "a duration of at most 30 days"):
-                limits.worker_wait_ms = milliseconds(worker_wait)
-            await self._connection.require_version("worker_wait")
-        request = queue_service_pb2.LimitQueueRequest(name=name, limits=limits)
+        given: dict[str, Any] = {
+            key: one for key, one in locals().items() if key not in ("self", "name")
+        }
+        given = {key: one for key, one in given.items() if one is not ...}
+        if not given:
+            raise invalid("limits", "must set a limit, or remove one with None: omitted ones stay")
+        request = queue_service_pb2.LimitQueueRequest(
+            name=name, limits=_wire_limits(**given), only=",".join(_paths_of(given))
+        )
         response = await self._connection.change(lambda node: node.queues.LimitQueue, request)
         return Queue.of(response.queue)
 
@@ -179,6 +187,45 @@ class Queues:
         request = queue_service_pb2.ListQueuesRequest(limit=PAGE_SIZE, after=after)
         response = await self._connection.read(lambda node: node.queues.ListQueues, request)
         return [Queue.of(queue) for queue in response.queues], response.next_after
+
+
+def _paths_of(given: dict[str, Any]) -> list[str]:
+    """A group without any field, such as `PerKey()`, removes all of its limits."""
+    paths = []
+    for key, value in given.items():
+        path, parts = WIRE_NAMES.get(key, key), value._given if isinstance(value, _Limits) else ()
+        paths += [f"{path}.{WIRE_NAMES.get(part, part)}" for part in sorted(parts)] or [path]
+    return paths
+
+
+def _wire_limits(
+    concurrency: int | None = None,
+    rate: Rate | None = None,
+    weight: int | None = None,
+    per_key: PerKey | None = None,
+    retention: QueueRetention | None = None,
+    worker_wait: Duration | None = None,
+) -> queue_pb2.QueueLimits:
+    limits = queue_pb2.QueueLimits(per_key=_wire_per_key(per_key))
+    with converting("concurrency", concurrency, "a positive integer, or None for no limit"):
+        limits.MergeFrom(queue_pb2.QueueLimits(concurrency=concurrency))
+    with converting("rate", rate, "a Rate, such as Rate(10, per=1)"):
+        limits.MergeFrom(queue_pb2.QueueLimits(rate=_wire_rate(rate)))
+    with converting("weight", weight, "a positive integer"):
+        limits.MergeFrom(queue_pb2.QueueLimits(weight=weight))
+    if retention is not None:
+        with converting("retention", retention, "a QueueRetention without negative values"):
+            rule = queue_pb2.QueueRetention(
+                completed_ms=optional_ms(retention.completed),
+                dead_ms=optional_ms(retention.dead),
+                completed_count=retention.completed_count,
+                dead_count=retention.dead_count,
+            )
+            limits.MergeFrom(queue_pb2.QueueLimits(retention=rule))
+    if worker_wait is not None:
+        with converting("worker_wait", worker_wait, "a duration of at most 30 days"):
+            limits.worker_wait_ms = milliseconds(worker_wait)
+    return limits
 
 
 def _rate_of(limits: queue_pb2.QueueLimits | queue_pb2.PerKeyLimits) -> Rate | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
-from typing import Any, TypedDict, get_args
+from typing import Any, Literal, TypedDict, get_args
 
 from ..errors import converting, invalid
 from ..gen.task_selection_pb2 import ChangeTasksRequest, CountTasksRequest, TaskFilter
@@ -18,11 +18,14 @@ from .options import KEY, as_sequence, wire_after, wire_text
 
 PAGE_SIZE = 100
 MAX_IDS = 1_000
+EMPTY_RULE = "is empty, which would match every task: give a value, or omit it"
 
 
 class Selection(TypedDict, total=False):
-    """The filters of `App.list`, and `ids`. It needs at least one, and none may be empty."""
+    """The filters of `App.list`, and `ids`. It needs at least one. An empty list selects nothing."""
 
+    #: Selects every task, if there is no other filter.
+    all: Literal[True]
     ids: Sequence[str | Handle[Any]]
     status: Status | Sequence[Status]
     type: str | Sequence[str]
@@ -79,27 +82,35 @@ FILTERS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
 NEW_FILTERS = ("finished_since", "finished_until", "waiting_for", "job_id", "job_name")
 
 
-def filter_of(filters: Mapping[str, Any]) -> TaskFilter:
-    """Ignores filters that are None."""
-    task_filter = TaskFilter()
+def filter_of(filters: Mapping[str, Any]) -> TaskFilter | None:
+    """Ignores filters that are None. Returns None if one is an empty list, and selects nothing."""
+    task_filter, is_possible = TaskFilter(), True
     for name, value in filters.items():
         if name not in FILTERS:
             raise invalid(name, f"is not a valid filter; use one of: {', '.join(FILTERS)}")
-        if value is not None:
-            field, convert, expected = FILTERS[name]
-            with converting(name, value, expected):
-                task_filter.MergeFrom(TaskFilter(**{field: convert(value)}))
-    return task_filter
+        if value is None:
+            continue
+        field, convert, expected = FILTERS[name]
+        with converting(name, value, expected):
+            part = TaskFilter(**{field: convert(value)})
+        if (value == "" and name not in ("text", "error")) or "" in (*part.queues, *part.types):
+            raise invalid(name, EMPTY_RULE)
+        is_possible &= part != TaskFilter() or value == ""
+        task_filter.MergeFrom(part)
+    return task_filter if is_possible else None
 
 
-def strict_filter_of(selection: Mapping[str, Any]) -> TaskFilter:
+def strict_filter_of(selection: Mapping[str, Any]) -> TaskFilter | None:
     """For calls in which an ignored filter would pick the wrong tasks."""
     if not selection:
-        raise invalid("filter", "is empty: give at least one, such as queue or status")
-    for name, value in selection.items():
-        if filter_of({name: value}) == TaskFilter():
-            raise invalid(name, "is empty, which would match every task: give a value, or omit it")
-    return filter_of(selection)
+        raise invalid("filter", "is empty: give at least one, such as queue, or pass all=True")
+    filters = dict(selection)
+    if filters.pop("all", True) is not True:
+        raise invalid("all", "must be True, or omitted")
+    for name, value in filters.items():
+        if value is None or value == "":
+            raise invalid(name, EMPTY_RULE)
+    return filter_of(filters)
 
 
 async def _require_versions(connection: Connection, task_filter: TaskFilter) -> None:
@@ -110,7 +121,7 @@ async def _require_versions(connection: Connection, task_filter: TaskFilter) -> 
 
 def list_tasks(
     connection: Connection,
-    task_filter: TaskFilter,
+    task_filter: TaskFilter | None,
     order: str = "newest",
     page_size: int = PAGE_SIZE,
 ) -> Listing[TaskInfo]:
@@ -120,6 +131,8 @@ def list_tasks(
         )
 
     async def page(cursor: str) -> Page[TaskInfo]:
+        if task_filter is None:
+            return [], ""
         await _require_versions(connection, task_filter)
         request = ListTasksRequest(cursor=cursor)
         request.MergeFrom(first)
@@ -139,9 +152,9 @@ async def change_tasks(
     label: str | None = None,
 ) -> int:
     """Returns the number of tasks that were changed. The time limit applies to each page."""
-    if selection.get("ids") in ([], ()):
-        return 0
     task_filter = strict_filter_of(selection)
+    if task_filter is None:
+        return 0
     task_filter.MergeFrom(TaskFilter(label=label))
 
     async def page(chunk: TaskFilter, cursor: str) -> tuple[int, str]:
@@ -156,6 +169,7 @@ async def change_tasks(
         request = ChangeTasksRequest(
             action=name, filter=chunk, cursor=cursor, descendants=descendants, dependents=dependents
         )
+        request.all = "all" in selection
         changed = await connection.change(lambda node: node.tasks.ChangeTasks, request)
         return len(changed.ids), changed.next_cursor
 

@@ -69,9 +69,13 @@ class Watch:
     """
 
     def __init__(
-        self, connection: Connection, request: WatchTasksRequest, last_event_id: str | None
+        self,
+        connection: Connection,
+        request: WatchTasksRequest,
+        last_event_id: str | None,
+        is_empty: bool = False,
     ) -> None:
-        self._connection = connection
+        self._connection, self._is_empty = connection, is_empty
         #: Its position follows the last change that the caller received.
         self._request = request
         if last_event_id is not None:
@@ -93,6 +97,8 @@ class Watch:
         return self
 
     def __iter__(self) -> Iterator[TaskChange]:
+        if self._is_empty:
+            return
         self.ready()
         background, inbox = self._connection.background, Inbox(1)
         following = background.start(self._follow(inbox))
@@ -103,6 +109,8 @@ class Watch:
             following.cancel()
 
     async def __aiter__(self) -> AsyncIterator[TaskChange]:
+        if self._is_empty:
+            return
         await self.aready()
         background, inbox = self._connection.background, Inbox(1)
         following = background.start(self._follow(inbox))
@@ -120,7 +128,7 @@ class Watch:
             yield TaskChange.of(change)
 
     async def _find_start(self) -> None:
-        if self._request.HasField("from_index"):
+        if self._is_empty or self._request.HasField("from_index"):
             return
         inbox = Inbox(1)
         following = asyncio.create_task(self._follow(inbox))

@@ -84,7 +84,7 @@ class Consumer:
             types,
             records_starts,
             concurrency=min(limit, MAX_CONCURRENCY),
-            queues=queues,
+            queues=queues or None,
             name=name,
             labels=labels,
             lease=lease,

@@ -113,7 +113,7 @@ class Worker:
         app: App,
         *,
         concurrency: int = 10,
-        queues: Sequence[str] = (),
+        queues: Sequence[str] | None = None,
         name: str = "worker",
         labels: Sequence[str] = (),
         stop_grace: Duration = 10.0,
@@ -134,6 +134,8 @@ class Worker:
             isinstance(lease, int | float) and MIN_LEASE_SECONDS <= lease <= MAX_LEASE_SECONDS
         ):
             raise invalid("lease", f"must be {MIN_LEASE_SECONDS} to {MAX_LEASE_SECONDS} seconds")
+        if queues is not None and len(queues) == 0:
+            raise invalid("queues", "is empty: name a queue, or omit it to serve all")
         if not isinstance(prefetch, bool):
             raise invalid("prefetch", "must be True or False; the mesh chooses the amount")
         if pool not in ("thread", "process"):
@@ -156,7 +158,7 @@ class Worker:
             slots=concurrency,
             types=types,
             labels=as_sequence(labels),
-            queues=as_sequence(queues),
+            queues=as_sequence(queues or ()),
             host=socket.gethostname(),
             pid=os.getpid(),
             version=version("taskmesh"),
