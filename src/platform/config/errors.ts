@@ -23,7 +23,7 @@ export class ConfigError extends Error {
   }
 }
 
-export function faultLine(fault: ConfigFault): string {
+function faultLine(fault: ConfigFault): string {
   const subject = fault.value === undefined ? fault.source : `${fault.source} = ${fault.value}`;
   return `${subject}: ${fault.problem}; ${fault.remedy}`;
 }
