@@ -233,7 +233,8 @@ const retention = z
   .strictObject({
     completed: retentionRule(7 * DAY_MS, 500_000),
     dead: retentionRule(180 * DAY_MS, 100_000),
-    cancelled: retentionRule(DAY_MS, 100_000),
+    // The retry of a dead letter restores the tasks that were cancelled with it.
+    cancelled: retentionRule(180 * DAY_MS, 100_000),
     eraseWithinMs: milliseconds(1_000, 3_650 * DAY_MS)
       .default(DAY_MS)
       .describe(

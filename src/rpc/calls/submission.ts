@@ -29,6 +29,7 @@ import {
   isString,
   isUint32,
   KEY,
+  type Rule,
   type Rules,
   STRING,
   STRINGS,
@@ -39,6 +40,9 @@ import {
 import { activeTrace } from "../../platform/tracing/application-tracing.js";
 
 const BACKOFF_TYPES = { exponential: BackoffType.EXPONENTIAL, fixed: BackoffType.FIXED } as const;
+
+/** An empty key is usually a missing ID. On the wire, it would be no key. */
+const TASK_KEY: Rule = [(value) => value !== "" && KEY[0](value), `${KEY[1]}, and not empty`];
 
 export const SUBMIT_RULES: Rules<SubmitOptions> = {
   queue: STRING,
@@ -56,8 +60,8 @@ export const SUBMIT_RULES: Rules<SubmitOptions> = {
   deadlineMs: DURATION,
   delayMs: DURATION,
   runAt: DATE,
-  idempotencyKey: KEY,
-  uniqueKey: KEY,
+  idempotencyKey: TASK_KEY,
+  uniqueKey: TASK_KEY,
   keyScope: [isOneOf(KEY_SCOPES), 'must be "mesh", "queue" or "type"'],
   debounce: [
     hasAll("key", "delayMs"),

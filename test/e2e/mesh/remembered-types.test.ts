@@ -144,7 +144,7 @@ test("defaults do not cross the scope of a token", async () => {
   const tokens = new TestTokens();
   onTestFinished(() => tokens.remove());
   const [tenant, producer] = [
-    tokens.add("tenant", "worker:acme"),
+    tokens.add("tenant", "operate:acme"),
     tokens.add("producer", "submit:default"),
   ];
   const secured = await startMesh({ nodes: 1, tokens });

@@ -281,6 +281,7 @@ describe("keys", () => {
       client.submit("other", 1, options),
     ]);
 
+    await expect(client.submit("echo", 1, { [key]: "" })).rejects.toMatchObject({ field: key });
     expect([charge.created, receipt.created]).toEqual([true, true]);
     expect(
       await mesh.http.submit({ type: "echo", data: 1, queue: "meta", ...options }),

@@ -201,6 +201,8 @@ def submission_of(
     for name, value in with_trace_context(options).items():
         if name not in Options.__annotations__:
             raise unknown_option(name)
+        if value == "" and name in ("idempotency_key", "unique_key"):
+            raise invalid(name, "must not be empty: give a key, or omit it")
         if value is not None and name in WIRE_FIELDS:
             wire_name, convert, expected = WIRE_FIELDS[name]
             with converting(name, value, expected):
