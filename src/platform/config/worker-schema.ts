@@ -41,7 +41,7 @@ export const worker = z
       .boolean()
       .default(false)
       .describe(
-        "Run the example handlers process, sleep, fail and cpu, unless an application declares the type. `up` defaults to true.",
+        "Run the example handlers process, sleep, fail and cpu, unless an application declares the type. True under `up`, or without a config file.",
       ),
     isolation: z
       .enum(["thread", "process"])

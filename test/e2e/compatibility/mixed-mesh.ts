@@ -3,7 +3,12 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { type ProcessResult, waitForExit, plainEnvironment } from "../../support/built-cli.js";
+import {
+  packageRoot,
+  type ProcessResult,
+  waitForExit,
+  plainEnvironment,
+} from "../../support/built-cli.js";
 import { freePorts } from "../../support/free-ports.js";
 import { MeshHttp } from "../../support/mesh-http.js";
 import { RedisServer } from "../../support/redis-server.js";
@@ -118,6 +123,13 @@ export class MixedMesh {
   }
 
   #startCli(name: string, build: string, args: readonly string[]): StartedProcess {
-    return this.start(name, process.execPath, [path.join(build, "dist/cli/child.js"), ...args]);
+    // Earlier releases run the example handlers by default, and the first ones reject this variable.
+    const env = build === packageRoot ? { TASKMESH_WORKER_BUILTIN_TYPES: "true" } : {};
+    return this.start(
+      name,
+      process.execPath,
+      [path.join(build, "dist/cli/child.js"), ...args],
+      env,
+    );
   }
 }

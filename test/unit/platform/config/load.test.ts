@@ -442,7 +442,8 @@ test("the defaults are those of production, which only a local mesh shortens", (
     worker.builtinTypes,
   ];
 
-  expect(valuesOf(load({ packageRoot: undefined }))).toEqual([20, 3_600_000, false]);
+  expect(valuesOf(load())).toEqual([20, 3_600_000, false]);
+  expect(valuesOf(load({ packageRoot: undefined }))).toEqual([20, 3_600_000, true]);
   expect(load().config.retention.dead.maxAgeMs).toBe(180 * 86_400_000);
   const local = load({ isLocal: true });
   expect(valuesOf(local)).toEqual([3, 60_000, true]);
