@@ -1,3 +1,5 @@
+// The type that a receiver gets for a value that was sent as JSON.
+
 type Json =
   string | number | boolean | null | undefined | readonly Json[] | { readonly [key: string]: Json };
 

@@ -181,10 +181,7 @@ async function cancelAll(send: SendRequest): Promise<void> {
     do request.cursor = (await send("changeTasks", request, {})).nextCursor;
     while (request.cursor !== "");
   }
-  process.emitWarning(
-    "reset() left unfinished tasks: stop the code that submits them, or upgrade the server package if they are rolling back",
-    { code: "TASKMESH_RESET_INCOMPLETE" },
-  );
+  throw new Error("reset() left unfinished tasks: stop the code that submits them");
 }
 
 /** A mesh accepts every type once it has had a fallback handler. Unlike a setting, this works with any `config`. */

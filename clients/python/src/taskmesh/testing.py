@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import sys
-import warnings
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager
@@ -160,12 +159,7 @@ def _cancel_all(app: App) -> None:
             if not page.next_cursor:
                 break
             request.cursor = page.next_cursor
-    warnings.warn(
-        "reset() left unfinished tasks: stop the code that submits them, "
-        "or upgrade the server package if they are rolling back",
-        RuntimeWarning,
-        stacklevel=3,
-    )
+    raise RuntimeError("reset() left unfinished tasks: stop the code that submits them")
 
 
 def check_node_count(field: str, count: object) -> int:
