@@ -27,8 +27,8 @@ logger = logging.getLogger("taskmesh")
 MAX_SAFE_INTEGER = 2**53 - 1
 LONG_INTEGER = re.compile(r"-?[0-9]{16,}")
 DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
-#: In JSON whose digits are all 0: a long integer, or a key that may not have been a string.
-SUSPECTS = (b"0" * 16, b'0":', b'"true":', b'"false":', b'"null":')
+#: In JSON whose digits are all 0: a key that may not have been a string.
+CONVERTED_KEY = re.compile(rb'"(?:-?0[-+.0e]*|true|false|null)":')
 COLLECTIONS: dict[Any, Any] = {
     **{kind: kind for kind in (list, tuple, set, frozenset, deque)},
     **dict.fromkeys((abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable), list),
@@ -72,7 +72,8 @@ def native_json(value: Any) -> str | None:
     try:
         text = _encode(value)
         shape = text.encode().translate(DIGITS_TO_ZERO)
-        return text if not any(map(shape.__contains__, SUSPECTS)) or is_native(value) else None
+        is_suspect = b"0" * 16 in shape or CONVERTED_KEY.search(shape)
+        return None if is_suspect and not is_native(value) else text
     except (TypeError, ValueError, RecursionError):
         return None
 
