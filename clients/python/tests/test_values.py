@@ -144,7 +144,7 @@ def test_options_accept_everyday_values() -> None:
     assert (task.metadata, task.after) == ({"n": "1"}, ["A", "B"])
     assert app.nodes == ("a:1", "b:2")
     assert Worker(app, queues="mail")._registration.queues == ["mail"]
-    with pytest.warns(UserWarning, match="max_retries is not a valid option"):
+    with pytest.raises(RefusedError, match="max_retries is not a valid option"):
         app.task(max_retries=1)
 
 
