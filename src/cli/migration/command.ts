@@ -28,16 +28,11 @@ export function importCommand(): Command {
       .addOption(
         new Option(
           "--follow",
-          "with --all: keep moving new jobs during a rolling deploy, until Ctrl-C",
+          "with --all: move each queue when the new release opens it, and its new jobs until Ctrl-C",
         ).conflicts("dryRun"),
       )
       .addOption(
-        new Option(
-          "--when-opened",
-          "like --follow, but leave each queue to the old release until the new one opens it",
-        )
-          .implies({ follow: true })
-          .conflicts(["dryRun", "queue"]),
+        new Option("--when-opened").implies({ follow: true }).conflicts("dryRun").hideHelp(),
       )
       .option(
         "--except <queues>",
@@ -52,7 +47,6 @@ export function importCommand(): Command {
         ).conflicts(["into", "type", "timezone"]),
       )
       .option(...NAMESPACE_OPTION)
-      .option("--merge", "also import into queues that belong to another Redis database")
       .option(
         "--priority-levels <limits>",
         "only if the backend has the priority option: the highest priority of each level, such as 1,10,100",
@@ -85,7 +79,6 @@ export function exportCommand(): Command {
       .option("--except <queues>", "comma-separated queues to leave in the mesh", parseNames)
       .option("--prefix <prefix>", "BullMQ key prefix (default: every prefix)")
       .option(...NAMESPACE_OPTION)
-      .option("--merge", "also export queues that belong to another Redis database")
       .option("--dry-run", "count the jobs on both sides without changing anything")
       .action(async (redis: string, options: Flags) => {
         const { exportAll } = await import("./run.js");

@@ -14,7 +14,7 @@ import { inspectRedis } from "../../platform/redis/inspection.js";
 import { resolveNamespace } from "../../sdk/bullmq/namespace.js";
 import { ExitError, messageOf, usageError } from "../../tooling/exit.js";
 import type { ProgressState } from "../../tooling/format.js";
-import { type ClientOptions, configOf, gatewayOf, warn } from "../context.js";
+import { type ClientOptions, configOf, gatewayOf } from "../context.js";
 import { isScreen, printError, printJson } from "../terminal/output.js";
 import { formatProgress, withProgress } from "../terminal/progress.js";
 import { printImportReport, printTransferReport } from "./reports.js";
@@ -25,7 +25,6 @@ const STOP_SIGNALS = ["SIGINT", "SIGTERM"] as const;
 export interface Flags extends ClientOptions, Partial<ImportOptions> {
   readonly all?: boolean;
   readonly follow?: boolean;
-  readonly whenOpened?: boolean;
   readonly namespace?: string;
   readonly except?: readonly string[];
   readonly priorityLevels?: readonly number[];
@@ -37,11 +36,9 @@ export async function importOne(url: string, flags: Flags): Promise<void> {
   if ((follow ?? except) !== undefined) throw usageError("--follow and --except require --all");
   if (queue === undefined)
     throw usageError("required option '--queue <name>' not specified; name a queue, or pass --all");
-  const { priorityLevels, namespace, merge } = flags;
   const backendFlags = {
-    "--priority-levels": priorityLevels,
-    "--namespace": namespace,
-    "--merge": merge,
+    "--priority-levels": flags.priorityLevels,
+    "--namespace": flags.namespace,
   };
   for (const [flag, value] of Object.entries(backendFlags))
     if (value !== undefined && flags.backend !== true)
@@ -53,28 +50,27 @@ export async function importOne(url: string, flags: Flags): Promise<void> {
 
   let progress: ProgressState = { text: "reading the queue" };
   const onProgress = (state: ProgressState): unknown => (progress = state);
-  const options = await prepare(url, { ...flags, queue, prefix, into, warn, onProgress });
+  const options = await prepare(url, { ...flags, queue, prefix, into, onProgress });
   const report = await withProgress(
     () => progress,
     () => importQueue(url, options),
   );
   if (flags.json === true) printJson(report);
   else printImportReport(report, options);
+  if (flags.dryRun !== true && Object.keys(report.left).length > 0)
+    throw new ExitError("not everything has been imported; see what the report lists as left");
 }
 
 export async function importAll(url: string, flags: Flags): Promise<void> {
   const options = await prepare(url, flags);
-  const { follow = false, whenOpened = false, dryRun } = options;
+  const { follow = false, dryRun } = options;
   const report = await withEndpoints(url, options, async (endpoints) => {
     const queues = await withProgress("finding queues", () =>
       survey(endpoints, follow, printError),
     );
     await requireCapacity(endpoints, queues, options.config);
     if (dryRun === true) return new Tally().report(queues);
-    const importer = new Importer(
-      endpoints,
-      whenOpened ? "when opened" : follow ? "follow" : "once",
-    );
+    const importer = new Importer(endpoints, follow);
     return showingProgress(endpoints, importer, async () => {
       if (follow) await untilSignal((signal) => importer.follow(signal, printError));
       return importer.finish();

@@ -8,14 +8,13 @@ import { ExitError, exitLineOf, messageOf } from "../../tooling/exit.js";
 import { backendSession, type MeshAccess } from "../mesh/mesh-access.js";
 import type { QueuePair } from "./batch-mover.js";
 import { countsOf } from "../mesh/mesh-reader.js";
-import type { SourceOptions } from "../mesh/source-database.js";
 import { clusterErrorHint, RedisCatalog } from "../redis/redis-catalog.js";
 import type { QueueCounts } from "./report.js";
 
 /** Outlasts an election on a busy mesh. */
 const MESH_TIMEOUT_MS = 60_000;
 
-export interface Selection extends SourceOptions, Pick<MeshAccess, "namespace"> {
+export interface Selection extends Pick<MeshAccess, "namespace"> {
   /** Undefined selects every prefix. */
   readonly prefix?: string | undefined;
   /** Names of queues to leave. */

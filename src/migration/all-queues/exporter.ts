@@ -19,10 +19,10 @@ import {
   beginExport,
   deleteVariables,
   finishExport,
+  requireOwner,
   variablePages,
 } from "../mesh/mesh-settings.js";
 import { type QueueRecord, totalOf } from "../model/records.js";
-import { requireDatabase } from "../mesh/source-database.js";
 import type { Dialect } from "../redis/redis-format.js";
 import { Tally, type TransferReport } from "./report.js";
 import { pluralize, type ProgressState } from "../../tooling/format.js";
@@ -76,8 +76,7 @@ export class Exporter {
     for (const name of unnamed) this.#tally.stay(UNNAMED_QUEUE, name);
     const pairs: QueuePair[] = [];
     for (const key of keys) pairs.push(await this.#endpoints.open(key));
-    const { catalog, selection } = this.#endpoints;
-    for (const { mesh } of pairs) await requireDatabase(mesh, catalog.database, selection);
+    for (const { mesh } of pairs) await requireOwner(mesh, this.#endpoints.catalog.address);
     if (!isDryRun) await this.#move(pairs);
     return this.#tally.report(await countBothSides(pairs));
   }
@@ -99,6 +98,7 @@ export class Exporter {
     for (const queue of queues) await this.#copy(queue);
     const mover = new BatchMover(new JobNumbers(0), new Tally(), true);
     for (const group of bySlot(queues)) await mover.moveFrozen(group);
+    await this.#endpoints.catalog.unlockMoved(pairs.map(({ redis }) => redis));
     for (const { mesh } of queues) await discardCopies(mesh);
     for (const queue of queues) await this.#moveSchedulers(queue);
     for (const queue of queues) await this.#delete(queue);

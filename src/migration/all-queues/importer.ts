@@ -10,8 +10,8 @@ import {
   importClaims,
   importCounters,
   importSettings,
+  requireOwner,
 } from "../mesh/mesh-settings.js";
-import { claimForDatabase } from "../mesh/source-database.js";
 import { Openings, stopWatching } from "./openings.js";
 import { unavailableSide } from "./outages.js";
 import { type Settings, totalOf } from "../model/records.js";
@@ -46,9 +46,6 @@ interface ImportedQueue extends QueuePair {
   hasStarted: boolean;
 }
 
-/** "follow" and "when opened" leave a gap in the IDs for the jobs that Redis has yet to number. */
-export type ImportMode = "once" | "follow" | "when opened";
-
 export class Importer {
   readonly #endpoints: Endpoints;
   readonly #numbers: JobNumbers;
@@ -61,10 +58,11 @@ export class Importer {
   #total = 0;
   #nextScanMs = 0;
 
-  constructor(endpoints: Endpoints, mode: ImportMode) {
+  /** @param isFollowing leaves a gap in the IDs for the jobs that Redis has yet to number */
+  constructor(endpoints: Endpoints, isFollowing: boolean) {
     this.#endpoints = endpoints;
-    this.#numbers = new JobNumbers(mode === "once" ? 0 : ID_GAP);
-    this.#openings = mode === "when opened" ? new Openings(endpoints) : undefined;
+    this.#numbers = new JobNumbers(isFollowing ? ID_GAP : 0);
+    this.#openings = isFollowing ? new Openings(endpoints) : undefined;
     this.#mover = new BatchMover(this.#numbers, this.#tally);
     this.#handover = new SchedulerHandover(endpoints);
   }
@@ -106,6 +104,12 @@ export class Importer {
     });
     const all = [...this.#queues.values()];
     await this.#openings?.abandon(all, (reason, key) => this.#tally.stay(reason, key));
+    // A queue that still has workers in Redis keeps its locks, because the old release may try to remove a job.
+    const { catalog } = this.#endpoints;
+    const countWorkers = await catalog.workers();
+    await catalog.unlockMoved(
+      all.flatMap(({ redis, mesh }) => (countWorkers(mesh) > 0 ? [] : redis)),
+    );
     const queues = await countBothSides(all);
     for (const { queue, redis } of queues)
       if (redis.active > 0 && this.#queues.get(queue)?.hasStarted === true)
@@ -209,7 +213,7 @@ export class Importer {
     for (const key of await endpoints.catalog.findQueues()) {
       if (this.#queues.has(key) || !endpoints.isSelected(key)) continue;
       const pair = await endpoints.open(key);
-      await claimForDatabase(pair.mesh, endpoints.catalog.database, endpoints.selection);
+      await requireOwner(pair.mesh, endpoints.catalog.address, true);
       const settings = await beginImport(pair.mesh);
       await (this.#openings?.watch(pair) ?? stopWatching(pair));
       this.#queues.set(key, { ...pair, settings, mayHaveCopies: true, hasStarted: false });

@@ -5,7 +5,7 @@ import { ListTasksRequest } from "../../gen/mesh/v1/task_service.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import { openQueue } from "../../sdk/bullmq/factory.js";
 import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
-import { COUNTER_KEY, mayBeDerived, NAME_KEY } from "../../sdk/bullmq/names.js";
+import { COUNTER_KEY, mayBeDerived, NAME_KEY, scopeOf } from "../../sdk/bullmq/names.js";
 import { ExitError } from "../../tooling/exit.js";
 import type { Endpoints } from "./endpoints.js";
 
@@ -22,7 +22,7 @@ interface MeshQueues {
 export async function findMeshQueues(endpoints: Endpoints): Promise<MeshQueues> {
   const redisKeys = await endpoints.catalog.findQueues();
   const inRedis = new Map(redisKeys.map((key) => [endpoints.meshQueue(key).meshName, key]));
-  const { namespace } = endpoints.selection;
+  const scope = scopeOf(endpoints.selection.namespace);
   const [found, unnamed] = [[] as string[], [] as string[]];
   // Before mesh version 8, a queue that has only variables is not listed.
   for (const name of new Set([...(await listNames(endpoints)), ...inRedis.keys()])) {
@@ -32,7 +32,7 @@ export async function findMeshQueues(endpoints: Endpoints): Promise<MeshQueues> 
     const key =
       recorded ?? inRedis.get(name) ?? (mayBeDerived(name) ? undefined : queue.qualifiedName);
     if (key === undefined) {
-      if (namespace === "" || name.startsWith(`${namespace}.`)) unnamed.push(name);
+      if (scope === "" || name.startsWith(`${scope}.`)) unnamed.push(name);
       // In another namespace, the same key has another name.
     } else if (endpoints.meshQueue(key).meshName === name) found.push(key);
   }

@@ -1,4 +1,4 @@
-// Decides when `--when-opened` moves each queue. Until then the old release has the queue to itself. The backend's half
+// Decides when `--follow` moves each queue. Until then the old release has the queue to itself. The backend's half
 // is in sdk/bullmq/opening.ts.
 import { isSet, not, when, write, writeJson } from "../../sdk/bullmq/changes.js";
 import { markOpened, MOVING_KEY, OPENED_KEY, readOpened } from "../../sdk/bullmq/opening.js";
@@ -7,7 +7,7 @@ import type { Endpoints } from "./endpoints.js";
 import { discardCopies } from "./standby-copies.js";
 
 const NONE_OPENED =
-  "these queues are unchanged, because the new release has opened no queue; to move them anyway, omit --when-opened and --follow";
+  "these queues are unchanged, because the new release has opened no queue; to move them anyway, omit --follow";
 const OLD_WORKERS =
   "the queue has workers only on Redis, and the new release has not opened it; deploy that, or stop the old workers";
 

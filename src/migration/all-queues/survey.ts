@@ -2,7 +2,7 @@
 import { VERSION_7 } from "../../contract/input/mesh-versions.js";
 import type { Config } from "../../platform/config/schema.js";
 import { ExitError } from "../../tooling/exit.js";
-import { requireDatabase } from "../mesh/source-database.js";
+import { requireOwner } from "../mesh/mesh-settings.js";
 import type { QueuePair } from "./batch-mover.js";
 import { countBothSides, type Endpoints } from "./endpoints.js";
 import type { QueueCounts } from "./report.js";
@@ -22,8 +22,7 @@ export async function survey(
     throw new ExitError(
       "found no BullMQ queue in this Redis; check the URL's database number, --prefix and --except",
     );
-  for (const { mesh } of pairs)
-    await requireDatabase(mesh, endpoints.catalog.database, endpoints.selection);
+  for (const { mesh } of pairs) await requireOwner(mesh, endpoints.catalog.address);
   return countBothSides(pairs);
 }
 

@@ -3,18 +3,19 @@ import { isDeepStrictEqual } from "node:util";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import { claimFor } from "../../sdk/bullmq/adoption.js";
 import { isSet, not, when, write, writeJson } from "../../sdk/bullmq/changes.js";
-import { DATABASE_KEY } from "../../sdk/bullmq/databases.js";
 import { Claim, CLAIM_PREFIX, FOLLOWER_PREFIX } from "../../sdk/bullmq/deduplication.js";
 import { WINDOW_KEY } from "../../sdk/bullmq/limiter.js";
 import { type MeshQueue, prefixQuery } from "../../sdk/bullmq/mesh-queue.js";
 import { METRICS_PREFIX, readSeries } from "../../sdk/bullmq/metrics.js";
 import { COUNTER_KEY, NAME_KEY } from "../../sdk/bullmq/names.js";
+import { checkOwner, OWNER_KEYS, recordOwner } from "../../sdk/bullmq/owner.js";
 import {
   leaveSharedQueue,
   readMeta,
   setPaused,
   writeMeta,
 } from "../../sdk/bullmq/queue-settings.js";
+import { hasCode } from "../../sdk/bullmq/session.js";
 import { IMPORT_PREFIX } from "../../sdk/bullmq/standby.js";
 import type { QueryResult } from "../../gen/mesh/v1/query.js";
 import type { Variable } from "../../gen/mesh/v1/variable.js";
@@ -33,6 +34,23 @@ const IMPORTED_KEY = `${IMPORT_PREFIX}settings`;
 /** The queue's record from before an export paused it. */
 const EXPORTING_KEY = "exporting";
 const LIMIT_FIELDS = [["concurrency"], ["max", "duration"]] as const;
+
+/**
+ * @param records whether a queue without an owner gets this one
+ * @throws ExitError if the queue belongs to another Redis
+ */
+export async function requireOwner(
+  queue: MeshQueue,
+  redis: string,
+  records = false,
+): Promise<void> {
+  try {
+    if (!(await checkOwner(queue, "import", redis)) && records)
+      await recordOwner(queue, "import", redis);
+  } catch (error) {
+    throw hasCode(error, "invalid_field") ? new ExitError(error.message) : error;
+  }
+}
 
 // Import
 
@@ -162,7 +180,14 @@ export async function finishExport(queue: MeshQueue): Promise<void> {
   }
   for (const prefix of [CLAIM_PREFIX, FOLLOWER_PREFIX, METRICS_PREFIX, IMPORT_PREFIX])
     for await (const page of variablePages(queue, prefix)) await deleteVariables(queue, page);
-  const keys = [COUNTER_KEY, RESERVED_KEY, WINDOW_KEY, NAME_KEY, DATABASE_KEY, EXPORTING_KEY];
+  const keys = [
+    COUNTER_KEY,
+    RESERVED_KEY,
+    WINDOW_KEY,
+    NAME_KEY,
+    EXPORTING_KEY,
+    ...OWNER_KEYS.application,
+  ];
   await deleteVariables(
     queue,
     keys.map((key) => ({ key })),

@@ -13,9 +13,8 @@ import { payloadText } from "../../wire/payload.js";
 import { type NumberRange, reserveRanges } from "../mesh/job-numbers.js";
 import type { MeshAccess } from "../mesh/mesh-access.js";
 import { claimOf, envelopeOf, laterChangesOf, rankOf, requestOf } from "../mesh/mesh-format.js";
-import { importClaims, importLimits } from "../mesh/mesh-settings.js";
+import { importClaims, importLimits, requireOwner } from "../mesh/mesh-settings.js";
 import { isInvalid } from "../mesh/mesh-writer.js";
-import { claimForDatabase, type SourceOptions } from "../mesh/source-database.js";
 import type { RedisCatalog } from "../redis/redis-catalog.js";
 import { hashOf, schedulerOf, type StoredScheduler } from "../redis/redis-format.js";
 import type { RedisQueue } from "../redis/redis-queue.js";
@@ -39,7 +38,8 @@ const NUMBER_TAKEN =
   "the backend has already reserved its ID for new jobs in the mesh; let BullMQ finish it";
 const RECREATE_HINT = "recreate it with upsertJobScheduler";
 
-interface Settings extends MeshAccess, SourceOptions {
+interface Settings extends MeshAccess {
+  readonly dryRun?: boolean | undefined;
   readonly catalog: RedisCatalog;
   readonly source: RedisQueue;
   readonly allowLosses: boolean;
@@ -60,7 +60,7 @@ export class BackendTarget implements Target {
   async prepare(jobIds: ReadonlySet<string>): Promise<void> {
     const queue = this.#queue;
     const { catalog, source, dryRun = false } = this.#settings;
-    await claimForDatabase(queue, catalog.database, this.#settings);
+    await requireOwner(queue, catalog.address, !dryRun);
     const { settings, lastJobNumber } = await source.readSettings();
     // The numbers of finished jobs are reserved too, because the application may have stored them.
     let last = lastJobNumber;

@@ -44,12 +44,10 @@ export interface ImportOptions {
   readonly failed?: boolean;
   readonly drain?: boolean;
   readonly allowLossy?: boolean;
-  readonly merge?: boolean;
   readonly dryRun?: boolean;
 }
 
 export interface ImportContext extends ImportOptions, MeshAccess {
-  readonly warn: (line: string) => void;
   readonly onProgress: (state: ProgressState) => void;
 }
 
@@ -58,7 +56,7 @@ export interface ImportReport {
   readonly found: Record<(typeof STATES)[number] | "schedulers", number>;
   tasks: number;
   schedules: number;
-  /** How many jobs and schedulers stay in BullMQ, by reason. */
+  /** How many jobs and schedulers stay in BullMQ, by reason. Completed jobs do not count. */
   readonly left: Record<string, number>;
   /** How many were imported incompletely, by the missing part. */
   readonly omitted: Record<string, number>;
@@ -142,6 +140,7 @@ class Importer {
   }
 
   async run(): Promise<ImportReport> {
+    const before = await this.#source.readSettings();
     const refs = await this.#listJobs();
     await this.#target.prepare(new Set(refs.keys()));
     // A scheduler and its next job move together or stay together. A job that is due keeps its place in the queue.
@@ -172,6 +171,13 @@ class Importer {
       else await importRun().then(() => this.#moveScheduler(scheduler));
     }
     await importRun();
+    // BullMQ counts every job that it adds, also one with an ID of its own.
+    const added = (await this.#source.readSettings()).lastJobNumber - before.lastJobNumber;
+    addCount(
+      this.report.left,
+      "added during the import; stop the producers, and import again",
+      added,
+    );
     return this.report;
   }
 
@@ -189,7 +195,7 @@ class Importer {
     addCount(this.report.left, FLOW_REASON, parents);
     // Report completed jobs, because an application that uses the backend might look them up.
     if (this.#options.backend === true)
-      addCount(this.report.left, "completed; finished jobs are not imported", completed);
+      addCount(this.report.omitted, "completed; finished jobs are not imported", completed);
     return refs;
   }
 

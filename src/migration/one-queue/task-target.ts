@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from "node:util";
 import type { WorkersJson } from "../../contract/resources/cluster.js";
 import type { BatchJson, BatchResult, ProblemJson } from "../../contract/resources/responses.js";
 import type { ScheduleJson } from "../../contract/resources/schedule.js";
-import { BUILTIN_TYPE_NAMES } from "../../contract/input/identifiers.js";
+import { BUILTIN_TYPE_NAMES, isExternalWorker } from "../../contract/input/identifiers.js";
 import { submission } from "../../gateway/submissions/submission-schema.js";
 import { SCHEDULE_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import {
@@ -44,12 +44,12 @@ type Receipt = Pick<ScheduleJson, "createdAt" | "startAt"> | LeftBehind;
 
 interface Settings extends MeshAccess, TranslationOptions {
   readonly dryRun?: boolean;
-  readonly warn: (line: string) => void;
 }
 
 export class TaskTarget implements Target {
   readonly #settings: Settings;
-  readonly #unwarnedTypes: Set<string> = new Set(BUILTIN_TYPE_NAMES);
+  /** The types that an example handler would run. */
+  #exampleTypes = new Set<unknown>();
   #handledTypes = new Set<unknown>();
 
   constructor(settings: Settings) {
@@ -57,22 +57,25 @@ export class TaskTarget implements Target {
   }
 
   async prepare(): Promise<void> {
-    if (this.#settings.dryRun !== true) return;
-    const { workers } = await this.#settings.gateway.call<WorkersJson>("/workers");
-    this.#handledTypes = new Set(objectsOf(workers).flatMap(({ types }) => types));
+    const { gateway } = this.#settings;
+    const workers = objectsOf((await gateway.call<WorkersJson>("/workers")).workers);
+    this.#handledTypes = new Set(workers.flatMap(({ types }) => types));
+    // The gateway lists a node's types, but not whether their handlers are built in.
+    const own = workers.flatMap(({ id, types }) => (isExternalWorker(id) ? types : []));
+    this.#exampleTypes = new Set(BUILTIN_TYPE_NAMES.filter((name) => !own.includes(name)));
   }
 
   async importJobs(jobs: readonly BullJob[]): Promise<ReadonlyMap<BullJob, Outcome>> {
     const { gateway, dryRun } = this.#settings;
     const outcomes = new Map<BullJob, Outcome>();
     const drafts = jobs.flatMap((job) => {
-      const draft = taskOfJob(job, this.#settings);
+      const draft =
+        this.#rejectExample(this.#settings.type ?? job.job.name) ?? taskOfJob(job, this.#settings);
       if (draft.kind === "task") return [{ job, ...draft }];
       outcomes.set(job, draft);
       return [];
     });
     const tasks = drafts.map(({ body }) => body);
-    for (const task of tasks) this.#warnIfBuiltin(task);
     const rejections =
       dryRun === true
         ? tasks.map((task) => this.#predictRejection(task))
@@ -85,9 +88,10 @@ export class TaskTarget implements Target {
   async importScheduler(scheduler: StoredScheduler, next?: BullJob): Promise<SchedulerOutcome> {
     const draft = scheduleOfScheduler(scheduler, next, this.#settings);
     if (draft.kind === "left") return draft;
-    this.#warnIfBuiltin(draft.body.task);
     const receipt =
-      (await checkSchedule(this.#settings.gateway, draft)) ?? (await this.#createSchedule(draft));
+      this.#rejectExample(textOf(draft.body.task["type"])) ??
+      (await checkSchedule(this.#settings.gateway, draft)) ??
+      (await this.#createSchedule(draft));
     if ("reason" in receipt) return receipt;
     // A schedule fires from its `startAt`, or else from just after its creation.
     const startAt = receipt.startAt ?? draft.body.startAt;
@@ -124,12 +128,10 @@ export class TaskTarget implements Target {
     return undefined;
   }
 
-  /** The gateway lists a node's types, but not whether their handlers are built in. */
-  #warnIfBuiltin(task: JsonObject): void {
-    const type = textOf(task["type"]);
-    if (!this.#unwarnedTypes.delete(type)) return;
-    this.#settings.warn(
-      `"${type}" is a built-in type: an example handler will run these jobs unless your own handler for it has connected before; --type chooses another type`,
+  #rejectExample(type: string): LeftBehind | undefined {
+    if (!this.#exampleTypes.has(type)) return undefined;
+    return leftBehind(
+      `"${type}" is a built-in type; start your own worker for it, or pass another --type`,
     );
   }
 }

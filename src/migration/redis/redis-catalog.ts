@@ -4,6 +4,7 @@ import type { Redis } from "ioredis";
 import { createClient, setAddress } from "../../platform/redis/client.js";
 import { clusterNodes, connectToShard, isCluster } from "../../platform/redis/cluster.js";
 import { errorCode, isErrorReply } from "../../platform/redis/error-reply.js";
+import { redisOf } from "../../sdk/bullmq/owner.js";
 import { RedisQueue } from "./redis-queue.js";
 
 export const REDIS_TIMEOUT_MS = 10_000;
@@ -26,9 +27,9 @@ export class RedisCatalog {
     this.#seed = this.#createClient();
   }
 
-  /** The number of the database that the URL selects. */
-  get database(): number {
-    return this.#seed.options.db ?? 0;
+  /** The server and the database, in the form in which a queue on the mesh records them. */
+  get address(): string {
+    return redisOf({ url: this.#url });
   }
 
   async connect(): Promise<void> {
@@ -64,6 +65,12 @@ export class RedisCatalog {
         if (ids.length > 0) yield [queue, ids];
       }
     }
+  }
+
+  /** Removes the locks that an import has left in place of the jobs of these queues. */
+  async unlockMoved(queues: readonly RedisQueue[]): Promise<void> {
+    for await (const [, keys] of this.#scan("*:lock"))
+      for (const queue of queues) await queue.unlockMoved(keys);
   }
 
   /** For each of these queues, those with which it shares an unfinished flow as a parent or a child. */
@@ -112,8 +119,9 @@ export class RedisCatalog {
     );
     this.#disconnect(nodes);
     // Another database may have a queue of the same name. Not every server reports a client's database.
+    const { db = 0 } = this.#seed.options;
     const isInDatabase = (line: string): boolean =>
-      Number(/ db=(\d+)/.exec(line)?.[1] ?? this.database) === this.database;
+      Number(/ db=(\d+)/.exec(line)?.[1] ?? db) === db;
     const servers = lists.map((list) =>
       list
         .split("\n")

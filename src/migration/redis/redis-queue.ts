@@ -196,7 +196,19 @@ export class RedisQueue {
   }
 
   async deleteClaims(claims: readonly LooseClaim[]): Promise<void> {
-    if (claims.length > 0) await this.run("delete-claims.lua", { claims });
+    await this.#deleteUnchanged(
+      claims.map(({ id, jobId }) => ({ key: this.keyOf(`de:${id}`), value: jobId })),
+    );
+  }
+
+  /** @param locks the keys of locks, of any queue and any holder */
+  async unlockMoved(locks: readonly string[]): Promise<void> {
+    const own = locks.filter((key) => key.startsWith(this.keyOf("")));
+    await this.#deleteUnchanged(own.map((key) => ({ key, value: HELD })));
+  }
+
+  async #deleteUnchanged(entries: readonly { key: string; value: string }[]): Promise<void> {
+    if (entries.length > 0) await this.run("delete-unchanged.lua", { entries });
   }
 
   // Export

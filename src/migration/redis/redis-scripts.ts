@@ -10,7 +10,7 @@ import { SCORE_UNITS_PER_MS } from "./redis-format.js";
 
 /** The prefix of a queue's frozen lists and journal. */
 export const TRANSIT = "taskmesh-import:";
-/** The value of `paused` in a queue that an import has paused. BullMQ writes 1, and checks only that it exists. */
+/** The value of `paused` in a queue that an import has paused, and of its locks. BullMQ checks only that they exist. */
 export const HELD = "taskmesh-import";
 /** A field of `meta`, which records that the queue had a repeatable job as BullMQ stored it before 5.10. */
 export const EARLY_FIELD = `${TRANSIT}early-repeatables`;

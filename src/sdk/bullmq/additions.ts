@@ -1,7 +1,7 @@
 // BullMQ's three calls that add jobs: their place in the order of calls, and the form of their results.
 import type { IQueueBackend } from "bullmq";
 import { ITEM_CREDIT_BYTES } from "../../contract/input/request-limits.js";
-import { connectionClosed } from "./errors.js";
+import { connectionClosed, unsupported } from "./errors.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { openingOf } from "./opening.js";
 import { addJobs, type NewJob, type OnJobAdded, outsideParentsOf } from "./producer.js";
@@ -21,7 +21,7 @@ export class Additions {
   }
 
   async addJob(entry: Entry): Promise<string> {
-    reportIgnoredRepeat(this.#queue, entry);
+    rejectIgnoredRepeat(entry);
     const [id = ""] = await this.#add([{ queue: this.#queue, ...entry }]);
     if (id instanceof Error) throw id;
     return id;
@@ -55,13 +55,13 @@ export class Additions {
     const [first] = jobs;
     // What an earlier release has stored must be converted before a transaction can rely on it.
     const conversions: unknown[] = outsideParentsOf(jobs).map(async ([queue, id]) => {
-      await openingOf(queue).open(this.#calls.database, "read");
+      await openingOf(queue, this.#calls.redis).open("read");
       return queue.findJob(id);
     });
     for (const { queue, job } of jobs) {
       const claims = job.opts.deduplication && queue.adoption.claimsReady();
       if (claims !== undefined) conversions.push(claims);
-      const opening = isFlow ? openingOf(queue).open(this.#calls.database, "write") : undefined;
+      const opening = isFlow ? openingOf(queue, this.#calls.redis).open("write") : undefined;
       if (opening !== undefined) conversions.push(opening);
     }
     const isAlone =
@@ -94,19 +94,15 @@ function codeOf(error: Error): number {
   return (error as Error & { code: number }).code;
 }
 
-const REPORTED_QUEUES = new Set<string>();
-
-/** BullMQ 6 runs such a job once, so an error would stop programs that work on Redis. */
-function reportIgnoredRepeat({ qualifiedName, name }: MeshQueue, { job }: Entry): void {
+/** BullMQ 6 would run such a job only once. */
+function rejectIgnoredRepeat({ job }: Entry): void {
   const { repeat } = job.opts;
   // Options with a count were copied from a scheduler's job, in order to run that job again.
-  if (!repeat || repeat.count !== undefined || REPORTED_QUEUES.has(qualifiedName)) return;
+  if (!repeat || repeat.count !== undefined) return;
   // The option is one of the queue's defaults, which BullMQ 5 ignores too.
   if (restoredVersion() === 5) return;
-  REPORTED_QUEUES.add(qualifiedName);
-  process.emitWarning(
-    `The job "${job.name}" of the queue "${name}" runs only once, because BullMQ 6 ignores the option repeat. ` +
-      'Use upsertJobScheduler, import "taskmesh/bullmq/compat", or set TASKMESH_BULLMQ_COMPAT=5 for the preload.',
-    { code: "TASKMESH_BULLMQ_REPEAT_IGNORED" },
+  throw unsupported(
+    "the option repeat, which BullMQ 6 has removed",
+    'use upsertJobScheduler, import "taskmesh/bullmq/compat", or set TASKMESH_BULLMQ_COMPAT=5 for the preload',
   );
 }

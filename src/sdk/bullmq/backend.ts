@@ -19,15 +19,14 @@ import type {
   RetryJobOpts,
   RetryOptions,
 } from "bullmq";
-import { WorkerState } from "../../gen/mesh/v1/cluster_service.js";
+import pRetry from "p-retry";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { TaskRef } from "../../gen/mesh/v1/transaction.js";
+import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { writerTracker } from "../../rpc/calls/writer-tracker.js";
 import { monotonicMs } from "../../worker/attempts/real-time.js";
 import { Additions, type Entry, type FlowEntry } from "./additions.js";
-import { MAX_APPENDED_LENGTH } from "../../contract/jobs.js";
 import { AUTOMATIC_TOKEN, Consumer, type Fetched } from "./consumer.js";
-import { databaseOf } from "./databases.js";
 import { ownerIdOf, releaseId } from "./deduplication.js";
 import { childrenOf, countChildren, dependenciesOf, type Outcome } from "./dependencies.js";
 import { unsupported } from "./errors.js";
@@ -43,21 +42,23 @@ import {
   UNNAMED_WORKER,
   jsonOf,
 } from "./job-format.js";
-import { appendBatch, appendLog, readLog } from "./job-logs.js";
+import { appendBatch, appendLog, partsOf, readLog } from "./job-logs.js";
 import { obliterate, removeInState, removeJob, removeUnprocessedChildren } from "./job-removal.js";
 import * as updates from "./job-updates.js";
 import { fillWindow, limitTtlMs, removeWindow, windowTtlMs } from "./limiter.js";
 import { countByPriority, countJobs, listJobs } from "./listing.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { FLOW_PRODUCER } from "./names.js";
-import { openingOf } from "./opening.js";
+import { forgetOpenings, openingOf } from "./opening.js";
 import { numberOf } from "./options.js";
+import { checkOwner, redisOf } from "./owner.js";
 import { readMetrics } from "./metrics.js";
 import type { OnJobAdded } from "./producer.js";
 import { QueueCalls, type Work } from "./queue-calls.js";
 import { isShared, readMeta, setPaused, writeMeta } from "./queue-settings.js";
 import { upsertScheduler } from "./scheduler-upserts.js";
 import * as schedulers from "./schedulers.js";
+import { RETRY } from "./session.js";
 import { type FailureFields, type KeepOption, Transitions } from "./transitions.js";
 import { recordWorker } from "./worker-loop.js";
 
@@ -94,10 +95,10 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     this.#queue = queue;
     this.#options = options;
     this.#role = role;
-    this.#calls = new QueueCalls(queue, role === "worker", databaseOf(options.connection));
+    this.#calls = new QueueCalls(queue, role === "worker", redisOf(options.connection));
     this.#additions = new Additions(queue, this.#calls);
     this.#release = role === "sibling" ? undefined : queue.session.acquire();
-    if (role === "queue" && queue.name !== FLOW_PRODUCER) this.#open("read");
+    if (role === "queue" && queue.name !== FLOW_PRODUCER) this.#open();
   }
 
   /** For the layer for BullMQ 5. */
@@ -110,7 +111,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   waitUntilReady(): Promise<void> {
     if (this.closing !== undefined) return Promise.resolve();
     if (this.#role === "worker") return this.#worker.ready;
-    return this.#events?.ready() ?? this.#queue.session.ready();
+    const { session } = this.#queue;
+    if (this.#role !== "events") return session.ready();
+    return this.#events?.ready ?? this.#patiently(() => session.ready()).catch(this.#emitError);
   }
 
   close(): Promise<void> {
@@ -125,7 +128,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   setName(name: string): Promise<void> {
     if (this.#role !== "events" || this.closing !== undefined) return Promise.resolve();
     const { lastEventId } = this.#options as QueueEventsOptions;
-    this.#events ??= new EventReader(this.#queue, lastEventId, this.#emitError);
+    const open = (): Promise<unknown> => checkOwner(this.#queue, "application", this.#calls.redis);
+    this.#events ??= new EventReader(this.#queue, lastEventId, open, this.#emitError);
     this.#queue.listeners.set(this.#events, name);
     return Promise.resolve();
   }
@@ -147,16 +151,16 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   }
 
   getClientList(): Promise<string[]> {
-    return this.#calls.read(undefined, async ({ session, taskType, listeners }) => {
-      const { workers } = await session.call("listWorkers", {});
-      const lines = workers
-        .filter(({ types, state }) => types.includes(taskType) && state !== WorkerState.LOST)
+    return this.#calls.read(undefined, async (queue) => {
+      const lines = (await queue.workers())
         .filter(({ labels }) => !labels.includes(EXTRA_LANE_LABEL))
         .map(({ id, host }) => {
           const [name] = id.split("~");
           return `id=${id} addr=${host} name=${this.clientName(name === UNNAMED_WORKER ? "" : `:w:${name}`)}`;
         });
-      return [[...lines, ...Array.from(listeners.values(), (name) => `name=${name}`)].join("\n")];
+      return [
+        [...lines, ...Array.from(queue.listeners.values(), (name) => `name=${name}`)].join("\n"),
+      ];
     });
   }
 
@@ -207,7 +211,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     token: string,
     fetchNext: boolean,
   ): Result<"moveToCompleted"> {
-    return this.#finish(job, "completed", token, fetchNext, (attempt) =>
+    return this.#finish(job, undefined, token, fetchNext, (attempt) =>
       attempt.complete(value, keep, fetchNext),
     );
   }
@@ -220,8 +224,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     fetchNext: boolean,
     fields?: FailureFields,
   ): Result<"moveToFailed"> {
-    return this.#finish(job, "failed", token, fetchNext, (attempt) =>
-      attempt.fail({ ...fields, failedReason }, keep, fetchNext),
+    const failure = { ...fields, failedReason };
+    return this.#finish(job, failure, token, fetchNext, (attempt) =>
+      attempt.fail(failure, keep, fetchNext),
     );
   }
 
@@ -233,10 +238,11 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     options: MoveToDelayedOpts = {},
   ): Promise<Fetched | []> {
     const fields = options.skipAttempt === true ? undefined : (options.fieldsToUpdate ?? {});
-    const { held } = await this.#end(jobId, token, "moveToDelayed", async (attempt) => {
+    const postpone = async (attempt: Transitions): Promise<Transitions> => {
       await attempt.delay(timestamp, delay, fields);
       return attempt;
-    });
+    };
+    const { held } = await this.#end(jobId, token, "moveToDelayed", postpone, fields);
     const next = options.fetchNext === true ? await this.#consumer?.fetchNext(held) : undefined;
     return next?.[0] ? next : [];
   }
@@ -247,9 +253,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     token?: string,
     options: RetryJobOpts = {},
   ): Promise<void> {
-    return this.#end(jobId, token, "retryJob", (attempt) =>
-      attempt.retry(lifo, options.fieldsToUpdate ?? {}),
-    );
+    const fields = options.fieldsToUpdate ?? {};
+    return this.#end(jobId, token, "retryJob", (attempt) => attempt.retry(lifo, fields), fields);
   }
 
   /** Returns how long the limiter blocks. */
@@ -316,13 +321,13 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   async addLog(id: string | number, logRow: unknown, keepLogs?: number): Promise<number> {
     const jobId = String(id);
     const keep = Number(keepLogs) || undefined;
-    const [counts, position] = await this.#calls.logs.add(
-      jobId,
-      String(logRow).slice(0, MAX_APPENDED_LENGTH),
-      (queue, lines) => appendBatch(queue, jobId, lines, keep),
-      keep,
-    );
-    return counts[position] ?? 0;
+    const write = (queue: MeshQueue, lines: readonly string[]): Promise<number[]> =>
+      appendBatch(queue, jobId, lines, keep);
+    const lengths = partsOf(String(logRow)).map(async (part) => {
+      const [counts, position] = await this.#calls.logs.add(jobId, part, write, keep);
+      return counts[position] ?? 0;
+    });
+    return Math.max(...(await Promise.all(lengths)));
   }
 
   async clearLogs(id: string | number, keepLogs = 0): Promise<void> {
@@ -415,6 +420,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   async obliterate({ force }: { force: boolean }): Promise<number> {
     await this.#calls.planAll((queue) => obliterate(queue, force));
+    forgetOpenings(this.#queue);
     return 0;
   }
 
@@ -526,18 +532,19 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     return (await this.getState(jobId)) === (state === "wait" ? "waiting" : state);
   }
 
-  /** 1 if completed, 2 if failed, -1 if it does not exist, and otherwise 0. */
+  /**
+   * 1 if completed, 2 if failed, -1 if it does not exist, and otherwise 0.
+   * @param withValue set by `waitUntilFinished`, in which a rejection would end the process. It throws a -1 instead.
+   */
   async isFinished(jobId: string, withValue = false): Result<"isFinished"> {
-    const job = await this.#job(jobId);
-    let outcome: [number, string] = [0, ""];
-    if (job === undefined) {
-      outcome = [-1, `Missing key for job ${this.toKey(jobId)}. isFinished`];
+    if (!withValue) return (await this.#outcome(jobId))[0];
+    return this.#patiently(async () => {
+      const outcome = await this.#outcome(jobId);
       // The job may have been removed as it finished. `waitUntilFinished` must get that event before this response.
-      if (withValue)
+      if (outcome[0] === -1)
         await Promise.all(Array.from(this.#queue.listeners.keys(), (reader) => reader.catchUp()));
-    } else if (job.state === TaskState.COMPLETED) outcome = [1, decodeResult(job.task.result)];
-    else if (job.state === TaskState.DEAD) outcome = [2, attemptsOf(job).failedReason ?? ""];
-    return withValue ? outcome : outcome[0];
+      return outcome;
+    }).catch((error: unknown): [number, string] => [-1, (error as Error).message]);
   }
 
   async getJobLogs(
@@ -701,15 +708,29 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   /** A worker validates its options after it has created its backend, so nothing starts before it is needed. */
   get #worker(): Consumer {
     if (this.#consumer !== undefined) return this.#consumer;
-    this.#consumer = new Consumer(this.#queue, this.#options, this.#emitError);
-    void this.#consumer.ready.then(() => this.closing === undefined && this.#open("write"));
+    const claim = async (): Promise<void> => openingOf(this.#queue, this.#calls.redis).claim();
+    const admitted = this.#patiently(claim, this.#emitError);
+    this.#consumer = new Consumer(this.#queue, this.#options, admitted, this.#emitError);
+    this.#consumer.ready
+      .then(() => this.closing === undefined && this.#open())
+      .catch(() => undefined);
     return this.#consumer;
   }
 
   /** The first call that needs the queue tries again, and reports the error. */
-  #open(purpose: "read" | "write"): void {
-    const opening = openingOf(this.#queue).open(this.#calls.database, purpose);
+  #open(): void {
+    const opening = openingOf(this.#queue, this.#calls.redis).open("read");
     opening?.catch(() => undefined);
+  }
+
+  /** Waits out an outage of any length, until this backend closes. */
+  #patiently<T>(call: () => Promise<T>, onOutage?: (error: Error) => void): Promise<T> {
+    const shouldRetry = ({ error }: { error: Error }): boolean => {
+      const waits = error instanceof UnavailableError && this.closing === undefined;
+      if (waits) onOutage?.(error);
+      return waits;
+    };
+    return pRetry(call, { ...RETRY, shouldRetry });
   }
 
   readonly #emitError = (error: Error): void => {
@@ -722,6 +743,13 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
 
   #job(id: string | number): Promise<Job | undefined> {
     return this.#calls.read(String(id), (queue) => queue.findJob(String(id)));
+  }
+
+  async #outcome(jobId: string): Promise<[number, string]> {
+    const job = await this.#job(jobId);
+    if (job === undefined) return [-1, `Missing key for job ${this.toKey(jobId)}. isFinished`];
+    if (job.state === TaskState.COMPLETED) return [1, decodeResult(job.task.result)];
+    return job.state === TaskState.DEAD ? [2, attemptsOf(job).failedReason ?? ""] : [0, ""];
   }
 
   async #scheduler(id: string): Promise<schedulers.Scheduler | undefined> {
@@ -740,21 +768,31 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     });
   }
 
-  /** @param command BullMQ's name for the call */
+  /**
+   * @param command BullMQ's name for the call
+   * @param failure set if the attempt has failed
+   */
   #end<T>(
     jobId: string,
     token: string | undefined,
     command: string,
     end: (attempt: Transitions) => Promise<T>,
+    failure?: FailureFields,
   ): Promise<T> {
-    return this.#calls.run({ mode: "send", jobId }, async (queue) =>
-      end(await Transitions.of(queue, jobId, token, command)),
-    );
+    return this.#calls.run({ mode: "send", jobId }, async (queue) => {
+      const attempt = await Transitions.of(queue, jobId, token, command);
+      try {
+        return await end(attempt);
+      } catch (error) {
+        if (failure !== undefined) await attempt.failIfRejected(error, failure);
+        throw error;
+      }
+    });
   }
 
   async #finish(
     job: MinimalJob,
-    outcome: "completed" | "failed",
+    failure: FailureFields | undefined,
     token: string,
     fetchNext: boolean,
     finish: (attempt: Transitions) => Promise<void>,
@@ -769,13 +807,15 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     const finishedOn = Date.now();
     const active = this.#queue.held.get(job.id ?? "");
     const needsOwnFetch = active !== undefined && consumer?.scope.needsOwnFetch(active) === true;
-    const held = await this.#end(job.id ?? "", token, "moveToFinished", async (attempt) => {
+    const outcome = failure === undefined ? "completed" : "failed";
+    const end = async (attempt: Transitions): Promise<Transitions["held"]> => {
       // The worker is pausing or closing, or has too many jobs, so the mesh must not fill this slot.
       if (!fetchNext && attempt.held.isAutomatic) attempt.held.consumer.pauseIntake();
       await finish(attempt);
       await attempt.held.consumer.recordMetric(outcome, finishedOn)?.catch(this.#emitError);
       return attempt.held;
-    });
+    };
+    const held = await this.#end(job.id ?? "", token, "moveToFinished", end, failure);
     const next =
       fetchNext && !needsOwnFetch && this.closing === undefined
         ? await consumer?.fetchNext(held)

@@ -64,9 +64,11 @@ export class Consumer implements Holder {
   #shouldSkipFetch = false;
   #lastFetch = Promise.resolve(NO_JOB);
 
+  /** @param admitted resolves once the worker may take the queue's jobs */
   constructor(
     queue: MeshQueue,
     options: WorkerOptions,
+    admitted: Promise<void>,
     readonly onError: (error: Error) => void,
   ) {
     this.#queue = queue;
@@ -83,13 +85,15 @@ export class Consumer implements Holder {
       type: queue.taskType,
       name: readableName(textOf(name || "")) ?? UNNAMED_WORKER,
       leaseMs: Math.min(Math.max(MIN_LEASE_MS, lockMs), LEASE_LIMITS.maxMs),
+      admitted,
       onError,
     });
     const countActive = (): number =>
       [...this.#held].filter((held) => held.isHeld() && !held.isEnding).length;
     this.#backlog = new Backlog(queue, this.#intake, countActive);
     this.#loop = new WorkerLoop(options);
-    this.ready = this.#intake.attached;
+    const { attached } = this.#intake;
+    this.ready = Promise.race([attached, admitted.then(() => attached)]);
     // Jobs that an earlier release stored are ordered and counted only once they are adopted.
     this.ready
       .then(() => queue.adoption.withAllJobs(() => Promise.resolve()))

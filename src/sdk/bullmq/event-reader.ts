@@ -17,21 +17,38 @@ export type StreamEntry = [string, string[]];
 export class EventReader {
   /** Undefined once the watch is established. Never rejects. */
   starting: Promise<void> | undefined;
+  /**
+   * Resolves once the watch is established or the reader is closed. It never rejects, because `waitUntilFinished`
+   * would end the process. BullMQ emits the errors of `read`, and calls that again.
+   */
+  readonly ready: Promise<void>;
   readonly #queue: MeshQueue;
+  readonly #open: () => Promise<unknown>;
   readonly #onError: (error: Error) => void;
   readonly #afterMs: number;
   readonly #closing = new AbortController();
   /** Resolves the calls of `catchUp`, by the text of their notice. */
   readonly #markers = new Map<string, () => void>();
+  #onReady: () => void = () => undefined;
   #steps: AsyncIterator<WatchStep> | undefined;
   #first: Promise<StreamEntry[]> | undefined;
   /** "<index>-<position>" of a change, followed by ".<n>" if that change has more events than the first n. */
   #lastEventId: string | undefined;
 
-  /** @param lastEventId default: only new events */
-  constructor(queue: MeshQueue, lastEventId: string | undefined, onError: (error: Error) => void) {
+  /**
+   * @param lastEventId default: only new events
+   * @param open rejects if the queue belongs to another application
+   */
+  constructor(
+    queue: MeshQueue,
+    lastEventId: string | undefined,
+    open: () => Promise<unknown>,
+    onError: (error: Error) => void,
+  ) {
     this.#queue = queue;
+    this.#open = open;
     this.#onError = onError;
+    this.ready = new Promise((resolve) => (this.#onReady = resolve));
     // An ID from Redis starts with a time.
     const time = /^\d{13}\b/.exec(lastEventId ?? "")?.[0];
     this.#afterMs = time === undefined ? -Infinity : queue.session.clock.meshTimeOf(Number(time));
@@ -39,11 +56,6 @@ export class EventReader {
     const established = (): void => void (this.starting = undefined);
     this.#first = this.#receive();
     this.starting = this.#first.then(established, established);
-  }
-
-  /** Resolves once the watch is established. */
-  async ready(): Promise<void> {
-    await this.#first;
   }
 
   /** Waits for events. Returns none once the reader is closed. */
@@ -65,13 +77,16 @@ export class EventReader {
 
   close(): void {
     this.#closing.abort();
+    this.#onReady();
     for (const resolve of this.#markers.values()) resolve();
   }
 
   async #receive(): Promise<StreamEntry[]> {
     try {
       const isFirst = this.#steps === undefined;
-      const next = await (this.#steps ??= this.#watch()).next();
+      const step = (this.#steps ??= this.#watch()).next();
+      const [next] = await Promise.all([step, isFirst && this.#open()]);
+      this.#onReady();
       if (next.done === true) return [];
       if (next.value.kind === "changes")
         return next.value.changes.flatMap((change) => this.#entriesOf(change));
@@ -80,7 +95,9 @@ export class EventReader {
       for (const resolve of this.#markers.values()) resolve();
       return [];
     } catch (error) {
+      void this.#steps?.return?.().catch(() => undefined);
       this.#steps = undefined;
+      if (this.#closing.signal.aborted) return [];
       throw toClientError(error);
     }
   }

@@ -51,8 +51,9 @@ export function openQueue(
 /** Connection options, as for a client, and those for an application that moves to the mesh. */
 export type BackendOptions = SessionOptions & {
   /**
-   * Separates the application's queues from those of others on the mesh, as `db` does on Redis. Default: the variable
-   * TASKMESH_BULLMQ_NAMESPACE, or else none, which an empty string also selects.
+   * Separates the application's queues from those of others on the mesh, as `db` does on Redis. `_default` selects the
+   * queues that have no namespace. Default: the variable TASKMESH_BULLMQ_NAMESPACE, or else none, which an empty string
+   * also selects. Without one, a queue rejects every `connection` that names another Redis than its first writer did.
    */
   readonly namespace?: string | undefined;
   /** `5` restores what BullMQ 6 removed from BullMQ 5, for every queue in the process. */
@@ -71,7 +72,7 @@ const RULES = {
 
 /**
  * Returns a factory for BullMQ's `setDefaultBackendFactory`. The `connection` option of queues and workers
- * is then ignored.
+ * then only tells applications apart.
  *
  * @throws RefusedError "invalid_field"
  */

@@ -226,6 +226,11 @@ export function jobKeyOf(jobId: string): string {
   return `bullmq:${keyOf(jobId)}`;
 }
 
+/** For a delay that no caller could correct. The margin of a day covers the difference between clocks. */
+export function limitedDelay(delayMs: number): number {
+  return checkedDelay(Math.min(numberOf(delayMs) ?? 0, SUBMISSION_LIMITS.aheadMs - 86_400_000));
+}
+
 export function checkedDelay(delayMs: number): number {
   if (delayMs >= SUBMISSION_LIMITS.aheadMs)
     throw unsupported("a delay of over ten years", "use a shorter one");

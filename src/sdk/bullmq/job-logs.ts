@@ -1,11 +1,18 @@
 // Reads and writes the logs of jobs.
-import { MAX_APPENDED_LINES } from "../../contract/jobs.js";
+import { MAX_APPENDED_LENGTH, MAX_APPENDED_LINES } from "../../contract/jobs.js";
 import { missingJob } from "./errors.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { numberOf } from "./options.js";
 import { hasCode } from "./session.js";
 
 export const MAX_KEPT_LINES = 2 ** 32 - 1;
+/** A code point has at most two UTF-16 units. */
+const LINE_PART = new RegExp(`.{1,${MAX_APPENDED_LENGTH / 2}}`, "gsu");
+
+/** A line that is too long for the mesh is stored as several. */
+export function partsOf(line: string): string[] {
+  return line.length > MAX_APPENDED_LENGTH ? (line.match(LINE_PART) ?? []) : [line];
+}
 
 /**
  * Returns the length of the log after each line. The first line is sent alone, because the length of a trimmed log
@@ -35,7 +42,7 @@ export async function appendLog(
   keepLogs: number | undefined,
 ): Promise<number> {
   const count = numberOf(keepLogs) ?? -1;
-  const keep = count < 0 ? undefined : Math.min(Math.ceil(count), MAX_KEPT_LINES);
+  const keep = count < 0 ? MAX_KEPT_LINES : Math.min(Math.ceil(count), MAX_KEPT_LINES);
   const held = queue.held.get(jobId);
   const id = (held?.job ?? (await queue.findJob(jobId)))?.task.id;
   if (id === undefined && messages.length === 0) return 0;

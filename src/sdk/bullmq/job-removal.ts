@@ -22,6 +22,7 @@ import { isUnchanged } from "./job-updates.js";
 import { rangeOf } from "./listing.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { isOwnVariable } from "./names.js";
+import { OWNER_KEYS } from "./owner.js";
 import { forgetQueue, leaveSharedQueue } from "./queue-settings.js";
 import { isNextIteration } from "./schedulers.js";
 import { hasCode } from "./session.js";
@@ -176,7 +177,11 @@ export async function obliterate(queue: MeshQueue, force: boolean): Promise<void
   }
   for (const state of ALL_STATES)
     for await (const page of queue.pages({ state })) await deleteJobs(queue, page.map(queue.jobOf));
-  const variables = (await queue.list(queue.variable(""))).filter(({ key }) => isOwnVariable(key));
+  // The queue keeps its owner while a worker could run the jobs of the next one.
+  const kept = (await queue.workers()).length > 0 ? OWNER_KEYS.application[0] : undefined;
+  const variables = (await queue.list(queue.variable(""))).filter(
+    ({ key }) => isOwnVariable(key) && key !== kept,
+  );
   while (variables.length > 0) {
     // A job that was added meanwhile needs its variables, and its number must not be used again.
     const changes = variables

@@ -7,7 +7,7 @@ import type { AttemptEnding, HeldAttempt } from "../../gen/mesh/v1/external_work
 import type { WorkerOutlook } from "../../gen/mesh/v1/transaction.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import { machineMs } from "../../worker/attempts/builtins.js";
-import { type AttemptResult, handedBack } from "../../worker/attempts/outcome.js";
+import { type AttemptResult, failureOf, handedBack } from "../../worker/attempts/outcome.js";
 import { AttemptRunner } from "../../worker/host/attempt-runner.js";
 import { BatchSender } from "../../worker/protocol/batch-sender.js";
 import type { Assign, AttemptEvent } from "../../worker/protocol/messages.js";
@@ -32,6 +32,8 @@ export interface LaneOptions {
   readonly type: string;
   readonly leaseMs: number;
   readonly labels: readonly string[];
+  /** The worker attaches once this resolves, and never if it rejects. */
+  readonly admitted: Promise<void>;
   /** Called when a task may have arrived or become startable. */
   readonly onChange: () => void;
   readonly onError: (error: Error) => void;
@@ -48,6 +50,8 @@ export interface Attempt {
   readonly isHeld: () => boolean;
   /** Returns the task to its queue, and resolves once the attempt has ended. Transactions end it in any other way. */
   readonly handBack: (reason: string, lost: boolean) => Promise<void>;
+  /** Like `handBack`, but the task fails without a retry. */
+  readonly fail: (message: string) => Promise<void>;
   readonly progress: (percent: number | undefined, data: string | undefined) => void;
 }
 
@@ -74,7 +78,7 @@ export class Lane {
   });
   /** The started attempts that the log has not ended, by `keyOf`, with what resolves a pending hand-back. */
   readonly #started = new Map<string, (() => void) | undefined>();
-  readonly #opened: Promise<void>;
+  #opened: Promise<void> | undefined;
   #worker: MeshWorker | undefined;
   #capacity: Capacity = { slots: 1, isPaused: true };
   /** A busy machine can fail the first tries of many workers that start together. */
@@ -87,7 +91,11 @@ export class Lane {
     openLanes.add(this);
     this.#reportsErrorsFromMs = performance.now() + session.timeoutMs;
     this.attached = new Promise((resolve) => (this.#onAttached = resolve));
-    this.#opened = this.#open(session).catch((error: unknown) => options.onError(error as Error));
+    const open = (): Promise<void> | undefined =>
+      this.#isClosed ? undefined : (this.#opened = this.#open(session));
+    options.admitted.then(open).catch((error: unknown) => {
+      if (!this.#isClosed) options.onError(error as Error);
+    });
   }
 
   get isPaused(): boolean {
@@ -145,7 +153,7 @@ export class Lane {
     this.#isClosed = true;
     openLanes.delete(this);
     this.pause();
-    await this.#opened;
+    await this.#opened?.catch(() => undefined);
     // The last reports need a few more microtasks to reach the outbox.
     await new Promise((resolve) => setImmediate(resolve));
     this.#outbox.flush();
@@ -242,16 +250,19 @@ export class Lane {
       isHeld = false;
       settle(handedBack(reason));
     });
+    const end = (result: AttemptResult): Promise<void> => {
+      if (!isHeld) return Promise.resolve();
+      isHeld = false;
+      settle(result);
+      return new Promise((resolve) => this.#started.set(keyOf(assignment), resolve));
+    };
     return {
       lane: this,
       assignment,
       isHeld: () => isHeld,
-      handBack: (reason, lost) => {
-        if (!isHeld) return Promise.resolve();
-        isHeld = false;
-        settle({ kind: "handed-back", reason, lost });
-        return new Promise((resolve) => this.#started.set(keyOf(assignment), resolve));
-      },
+      handBack: (reason, lost) => end({ kind: "handed-back", reason, lost }),
+      fail: (message) =>
+        end({ kind: "failure", failure: { ...failureOf(new Error(message)), retryable: false } }),
       progress: (percent, data) => this.#outbox.add({ kind: "progress", number, percent, data }),
     };
   }

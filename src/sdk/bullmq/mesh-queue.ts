@@ -2,6 +2,7 @@
 // objects in this process share.
 import { isUlid } from "../../contract/input/identifiers.js";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
+import { type Worker, WorkerState } from "../../gen/mesh/v1/cluster_service.js";
 import type { FoundTask, Query, QueryResult, TaskRange } from "../../gen/mesh/v1/query.js";
 import type { ControlTypes, QueueLimits } from "../../gen/mesh/v1/queue.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
@@ -296,6 +297,13 @@ export class MeshQueue {
       limitedForMs: nextStartMs - nowMs,
       hasTasks: Object.values(counts ?? {}).some((count) => typeof count === "number" && count > 0),
     };
+  }
+
+  async workers(): Promise<Worker[]> {
+    const { workers } = await this.session.call("listWorkers", {});
+    return workers.filter(
+      ({ types, state }) => types.includes(this.taskType) && state !== WorkerState.LOST,
+    );
   }
 
   /** Queries that are made together share a call, and see the same state unless their results are large. */

@@ -4,7 +4,7 @@ import { isName, numberedTaskId, ULID_DIGITS } from "../../contract/input/identi
 import { NUMBERED_PREFIX_LENGTH } from "../../contract/input/transaction-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
 import { BULLMQ_TYPE_PREFIX } from "../../contract/jobs.js";
-import { resolveNamespace } from "./namespace.js";
+import { DEFAULT_NAMESPACE, resolveNamespace } from "./namespace.js";
 
 export const DEFAULT_PREFIX = "bull";
 
@@ -44,12 +44,17 @@ export function meshQueueName(
   prefix: string = DEFAULT_PREFIX,
   namespace?: string,
 ): string {
-  const scope = resolveNamespace(namespace);
+  const scope = scopeOf(resolveNamespace(namespace));
   if (scope === "" && prefix === DEFAULT_PREFIX && isName(name)) return name;
   const text = prefix === DEFAULT_PREFIX ? name : `${prefix}.${name}`;
   const readable = readableName(scope === "" ? text : `${scope}.${text}`);
   const key = `${prefix}:${name}`;
   return `${readable ?? "queue"}-${digestOf(scope === "" ? key : [scope, key]).toString("hex", 0, 4)}`;
+}
+
+/** What a namespace adds to the names of its queues. */
+export function scopeOf(namespace: string): string {
+  return namespace === DEFAULT_NAMESPACE ? "" : namespace;
 }
 
 /** Whether `meshQueueName` may have added a digest to the name. */

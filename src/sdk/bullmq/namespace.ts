@@ -3,6 +3,9 @@ import { invalidField } from "../../rpc/calls/client-errors.js";
 
 export const NAMESPACE_VARIABLE = "TASKMESH_BULLMQ_NAMESPACE";
 
+/** Names the queues that have no namespace, so an application can take a namespace and keep its jobs. */
+export const DEFAULT_NAMESPACE = "_default";
+
 /** It starts the mesh's name of each queue, and ends at the first dot. */
 const NAMESPACE = /^[A-Za-z\d][\w-]{0,31}$/;
 
@@ -12,9 +15,10 @@ const NAMESPACE = /^[A-Za-z\d][\w-]{0,31}$/;
  */
 export function resolveNamespace(option: unknown, field = "namespace"): string {
   const value = option ?? process.env[NAMESPACE_VARIABLE]?.trim() ?? "";
-  if (value === "" || (typeof value === "string" && NAMESPACE.test(value))) return value;
+  if (value === "" || value === DEFAULT_NAMESPACE) return value;
+  if (typeof value === "string" && NAMESPACE.test(value)) return value;
   throw invalidField(
     option === undefined ? NAMESPACE_VARIABLE : field,
-    "must be up to 32 letters, digits, '_' or '-', starting with a letter or digit",
+    `must be ${DEFAULT_NAMESPACE}, or up to 32 letters, digits, '_' or '-', starting with a letter or digit`,
   );
 }

@@ -1,4 +1,5 @@
-// Reports each copy of BullMQ 5 or older when it is first used. Such a copy has no backend that could be replaced.
+// Rejects the objects of BullMQ 5 or older. Such a copy has no backend that could be replaced, so its jobs would stay on
+// Redis, out of reach of the workers on the mesh.
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -9,27 +10,29 @@ const FIELDS = ["toKey", "queueKeys"];
 /** The stack from `constructorFile` to BullMQ's constructor: itself, the interceptor and the setter. */
 const OWN_FRAMES = 3;
 
-/** @param staysOnRedis whether the application wants that queue on Redis anyway */
-export function reportOldCopies(staysOnRedis: (queue: string) => boolean): void {
-  const reported = new Set<string>();
+/** @param redisQueues returns the queues that the application wants on Redis anyway */
+export function rejectOldCopies(redisQueues: () => readonly string[]): void {
   for (const field of FIELDS)
     interceptField(field, "report", (object, value) => {
-      if (!isOld(object) || staysOnRedis(object.name ?? "")) return value;
-      const copy = describeCopy(constructorFile());
-      if (!reported.has(copy)) {
-        reported.add(copy);
-        const user = object.name === undefined ? "a flow producer" : `the queue "${object.name}"`;
-        process.emitWarning(
-          `${copy} stays on Redis, starting with ${user}, because only BullMQ 6 can use a mesh. ` +
-            'Override "bullmq" with "^6.2.0" in package.json or pnpm-workspace.yaml, and set TASKMESH_BULLMQ_COMPAT=5.',
-          { code: "TASKMESH_BULLMQ_NOT_SWITCHED" },
-        );
-      }
-      return value;
+      if (!isOld(object)) return value;
+      const { name } = object;
+      if (name === undefined ? redisQueues().length > 0 : redisQueues().includes(name))
+        return value;
+      object.connection.close(true).catch(() => undefined);
+      const user = name === undefined ? "a flow producer" : `the queue "${name}"`;
+      throw new Error(
+        `${describeCopy(constructorFile())} cannot use a mesh for ${user}, because only BullMQ 6 can. ` +
+          'Override "bullmq" with "^6.2.0" in package.json or pnpm-workspace.yaml, and set TASKMESH_BULLMQ_COMPAT=5. ' +
+          "To leave its queues on Redis, list them in TASKMESH_BULLMQ_REDIS_QUEUES.",
+      );
     });
 }
 
-function isOld(object: BullmqObject): boolean {
+interface OldObject extends BullmqObject {
+  readonly connection: { close(force: boolean): Promise<void> };
+}
+
+function isOld(object: BullmqObject): object is OldObject {
   return "connection" in object && "waitUntilReady" in object && !Object.hasOwn(object, "backend");
 }
 

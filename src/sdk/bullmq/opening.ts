@@ -1,30 +1,32 @@
 // What a process does once for each queue that it uses. One read shows whether an import is waiting for the new release
-// to open the queue, and which Redis database other processes use for it. That read also reports the mesh's time.
+// to open the queue, and which application the queue belongs to. That read also reports the mesh's time.
+import { isOverloaded } from "../../rpc/calls/writer-scope.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
 import { hasRevision, write, writeJson } from "./changes.js";
-import {
-  checkDatabases,
-  checkStored,
-  type Database,
-  readDatabase,
-  storeDatabase,
-} from "./databases.js";
 import type { MeshQueue, Stored } from "./mesh-queue.js";
+import { checkOwner, recordOwner } from "./owner.js";
 import { IMPORT_PREFIX } from "./standby.js";
 
-/** Exists once `import bullmq --when-opened` has seen the queue. Its value is whether the queue has been opened. */
+/** Exists once `import bullmq --follow` has seen the queue. Its value is whether the queue has been opened. */
 export const OPENED_KEY = `${IMPORT_PREFIX}opened`;
 /** Exists from the opening until the backlog has moved. It expires, because the import may have been killed. */
 export const MOVING_KEY = `${IMPORT_PREFIX}moving`;
 const MAX_MOVE_WAIT_MS = 10_000;
 const MOVE_POLL_MS = 100;
 
-const OPENINGS = new WeakMap<MeshQueue, Opening>();
+/** By the Redis of the `connection` option. */
+const OPENINGS = new WeakMap<MeshQueue, Map<string, Opening>>();
 
-export function openingOf(queue: MeshQueue): Opening {
-  const opening = OPENINGS.get(queue) ?? new Opening(queue);
-  OPENINGS.set(queue, opening);
+export function openingOf(queue: MeshQueue, redis: string): Opening {
+  const openings = OPENINGS.get(queue) ?? new Map<string, Opening>();
+  const opening = openings.get(redis) ?? new Opening(queue, redis);
+  OPENINGS.set(queue, openings.set(redis, opening));
   return opening;
+}
+
+/** Makes the next call open the queue again, since it may have lost its owner. */
+export function forgetOpenings(queue: MeshQueue): void {
+  OPENINGS.delete(queue);
 }
 
 export function readOpened(queue: MeshQueue): Promise<Stored<boolean> | undefined> {
@@ -44,52 +46,62 @@ export async function markOpened(
   await queue.transact(changes, { conditions: [hasRevision(opened, stored?.revision)] });
 }
 
+/** Returns undefined once it has succeeded. After a failure, the next call tries again. */
+type Step = () => Promise<void> | undefined;
+
+function once(work: () => Promise<void>): Step {
+  let [running, isDone] = [undefined as ReturnType<Step>, false];
+  const run = (): Promise<void> =>
+    work()
+      .then(() => void (isDone = true))
+      .finally(() => (running = undefined));
+  return () => (isDone ? undefined : (running ??= run()));
+}
+
 class Opening {
   readonly #queue: MeshQueue;
-  /** That of the first object in this process. */
-  #database: Database | undefined;
-  #stored: Stored<Database> | undefined;
-  #opening: Promise<void> | undefined;
-  #isOpen = false;
-  #hasWritten = false;
+  readonly #redis: string;
+  #isRecorded = false;
 
-  constructor(queue: MeshQueue) {
+  constructor(queue: MeshQueue, redis: string) {
     this.#queue = queue;
+    this.#redis = redis;
   }
 
-  /** Resolves once the queue may be used. Undefined if it already may. After a failure, the next call tries again. */
-  open(database: Database, purpose: "read" | "write"): Promise<void> | undefined {
-    if (this.#database === undefined) this.#database = database;
-    checkDatabases(this.#queue, database, this.#database);
-    if (!this.#isOpen) {
-      this.#opening ??= this.#open(database).finally(() => (this.#opening = undefined));
-      return this.#opening.then(() => this.open(database, purpose));
-    }
-    if (purpose === "write" && !this.#hasWritten) {
-      this.#hasWritten = true;
-      // A full Redis can reject it, which must not fail the application's call.
-      storeDatabase(this.#queue, database, this.#stored).catch(() => undefined);
-    }
-    return undefined;
+  /** Resolves once the queue may be used. Undefined if it already may. */
+  open(purpose: "read" | "write"): Promise<void> | undefined {
+    const arrival = this.#awaitBacklog();
+    if (purpose === "read") return arrival;
+    return arrival?.then(() => this.claim()) ?? this.claim();
   }
 
-  async #open(database: Database): Promise<void> {
+  /** Resolves once the queue belongs to this application. A full Redis must not stop the calls that free it. */
+  claim(): Promise<void> | undefined {
+    if (this.#isRecorded) return undefined;
+    return this.#record()?.catch((error: unknown) => {
+      if (!isOverloaded(error)) throw error;
+    });
+  }
+
+  readonly #check = once(async () => {
+    this.#isRecorded = await checkOwner(this.#queue, "application", this.#redis);
+  });
+
+  readonly #record = once(async () => {
+    await this.#check();
+    if (!this.#isRecorded) await recordOwner(this.#queue, "application", this.#redis);
+  });
+
+  readonly #awaitBacklog = once(async () => {
     const queue = this.#queue;
     const isMoving = async (): Promise<boolean> =>
       (await queue.readText(queue.variable(MOVING_KEY))) !== undefined;
-    const [stored, opened, wasMoving] = await Promise.all([
-      readDatabase(queue),
-      readOpened(queue),
-      isMoving(),
-    ]);
-    checkStored(queue, database, stored);
-    this.#stored = stored;
+    const [opened, wasMoving] = await Promise.all([readOpened(queue), isMoving(), this.#check()]);
     const isAwaited = opened?.value === false;
     if (isAwaited) await markOpened(queue, opened);
     // A call such as `remove` must find the jobs that are still in Redis.
     if (isAwaited || wasMoving)
       while (await isMoving())
         await new Promise<void>((resolve) => startTimer(MOVE_POLL_MS, resolve));
-    this.#isOpen = true;
-  }
+  });
 }

@@ -1,7 +1,6 @@
 // Admits the calls of one BullMQ object: what each waits for, and which open batches it ends.
 import { CallBatches } from "./call-batches.js";
 import { type Call, CallOrder } from "./call-order.js";
-import type { Database } from "./databases.js";
 import { connectionClosed } from "./errors.js";
 import type { Job } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
@@ -40,7 +39,8 @@ export class QueueCalls {
   constructor(
     queue: MeshQueue,
     isWorker: boolean,
-    readonly database: Database,
+    /** That of the object's `connection` option. */
+    readonly redis: string,
   ) {
     this.#queue = queue;
     this.#isWorker = isWorker;
@@ -119,6 +119,6 @@ export class QueueCalls {
     if (this.#isWorker)
       return purpose === "read" ? undefined : queue.session.clockReady(queue.meshName);
     // A flow producer opens the queues of each flow instead.
-    return queue.name === FLOW_PRODUCER ? undefined : openingOf(queue).open(this.database, purpose);
+    return queue.name === FLOW_PRODUCER ? undefined : openingOf(queue, this.redis).open(purpose);
   }
 }

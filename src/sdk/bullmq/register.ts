@@ -4,7 +4,7 @@ import { invalidField } from "../../rpc/calls/client-errors.js";
 import { locationVariable } from "../client/environment.js";
 import { type BullmqObject, installedBullmq, interceptField, isRedisBackend } from "./copies.js";
 import { type BackendOptions, createFactories } from "./factory.js";
-import { reportOldCopies } from "./old-copies.js";
+import { rejectOldCopies } from "./old-copies.js";
 import { inheritedOptions } from "./sandbox.js";
 
 /** An empty variable counts as not set. */
@@ -79,4 +79,4 @@ interceptField("backend", "switch", (object, backend) => {
   switched.add(backend);
   return switchBackend(object, backend);
 });
-reportOldCopies((queue) => readRedisQueues()?.includes(queue) === true);
+rejectOldCopies(() => readRedisQueues() ?? []);

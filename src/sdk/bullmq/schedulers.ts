@@ -16,7 +16,7 @@ import {
   write,
   writeJson,
 } from "./changes.js";
-import { isFinished, type Job } from "./job-format.js";
+import { isFinished, type Job, limitedDelay } from "./job-format.js";
 import { type MeshQueue, prefixQuery, type Stored } from "./mesh-queue.js";
 import { COUNTER_KEY, keyOf } from "./names.js";
 import { deferredVariable, standbyVariable } from "./standby.js";
@@ -150,7 +150,7 @@ export function nextJobOf(
 ): readonly Change[] {
   const id = iterationId(scheduler.id, scheduler.nextAtMs);
   const timestamp = Date.now();
-  const opts = { ...options, jobId: id, delay: Math.max(0, scheduler.nextAtMs - timestamp) };
+  const opts = { ...options, jobId: id, delay: limitedDelay(scheduler.nextAtMs - timestamp) };
   const envelope = { id, name: scheduler.repeat.name, opts, timestamp, scheduler: scheduler.id };
   return draftOf(queue, envelope, scheduler.data).changes;
 }

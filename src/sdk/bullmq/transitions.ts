@@ -11,6 +11,7 @@ import type {
   TaskRef,
   TrimChange,
 } from "../../gen/mesh/v1/transaction.js";
+import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import {
   atEnd,
   atTime,
@@ -43,9 +44,9 @@ import type { HeldJob } from "./held-job.js";
 import {
   type Attempts,
   attemptsOf,
-  checkedDelay,
   encodeResult,
   jsonOf,
+  limitedDelay,
   parentOf,
   priorityOf,
   writeChanges,
@@ -161,7 +162,7 @@ export class Transitions {
 
   /** @param fields the details of a failure, or undefined if the attempt does not count */
   async delay(fromMs: number, delayMs: number, fields: FailureFields | undefined): Promise<void> {
-    const dueAtMs = fromMs + checkedDelay(delayMs);
+    const dueAtMs = fromMs + limitedDelay(delayMs);
     const placement = atTime(this.#queue.session.clock.meshTimeOf(dueAtMs));
     const event = { event: "delayed", jobId: this.held.job.id, delay: dueAtMs };
     const changes = [this.#place(placement), ...writeChanges(this.#ref, { delay: delayMs })];
@@ -197,6 +198,19 @@ export class Transitions {
     ];
     await this.#requeue(undefined, changes, false);
     return true;
+  }
+
+  /**
+   * BullMQ makes no second try to record a failure, which would leave the job active. The worker protocol needs no
+   * transaction, so the job fails that way instead. An application that has fetched the job itself gets the error.
+   */
+  async failIfRejected(error: unknown, { failedReason }: FailureFields): Promise<void> {
+    const { held } = this;
+    if (!held.isAutomatic || !held.isHeld() || error instanceof UnavailableError) return;
+    held.consumer.forget(held);
+    await held.attempt.fail(
+      `the failure could not be stored (${String(error)}): ${textOf(failedReason)}`,
+    );
   }
 
   async remove(): Promise<void> {

@@ -44,8 +44,10 @@ const skipReasons = ({ left }: ImportReport): string => Object.keys(left).sort()
 
 async function runImport(...extraArgs: string[]): Promise<ImportReport> {
   const { code, stdout, stderr } = await runCommand("--backend", "--json", ...extraArgs);
-  expect([code, stderr]).toEqual([0, ""]);
-  return JSON.parse(stdout) as ImportReport;
+  const report = JSON.parse(stdout) as ImportReport;
+  const isIncomplete = skipReasons(report) !== "" && !extraArgs.includes("--dry-run");
+  expect(code, stderr).toBe(Number(isIncomplete));
+  return report;
 }
 
 /** What an application can observe of a job that has not finished. */
@@ -114,9 +116,10 @@ describe.each([
     const schedulers = await redisQueue.getJobSchedulers();
 
     const report = await runImport();
-    expect([report.tasks, report.schedules, report.left]).toEqual([
+    expect([report.tasks, report.schedules, report.left, report.omitted]).toEqual([
       9,
       2,
+      {},
       { "completed; finished jobs are not imported": 1 },
     ]);
     expect(await runImport("--drain")).toEqual(report);

@@ -21,6 +21,7 @@ import { gatewayClient, type JsonObject, objectOf } from "../../../src/tooling/g
 import { priorityOf } from "../../../src/migration/one-queue/bullmq-job.js";
 import { importQueue, type ImportReport } from "../../../src/migration/one-queue/importer.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
+import { createWorker } from "../../../src/sdk/worker/index.js";
 import { buildCli, cli, waitForExit, startCli } from "../../support/built-cli.js";
 
 const HOUR_MS = 3_600_000;
@@ -28,18 +29,24 @@ const DAY_MS = 86_400_000;
 /** Half a day from now, so that it never fires during a test. */
 const DAILY = { pattern: `0 ${(new Date().getUTCHours() + 12) % 24} * * *`, tz: "UTC" };
 const PROCESS = { name: "process" };
-const BUILTIN_WARNING = /^taskmesh: warning: "\w+" is a built-in type.*\n/gm;
 const SLOW = { timeout: 120_000 };
 
 let mesh: TestMesh;
+let worker: ReturnType<typeof createWorker>;
 let queueCount = 0;
 let name = "";
 
 beforeAll(async () => {
   buildCli();
   mesh = await startMesh({ nodes: 1 });
+  worker = createWorker({
+    nodes: [mesh.addressOf("n1")],
+    queues: ["none"],
+    handlers: { process: () => null },
+  });
+  await worker.start();
 }, 120_000);
-afterAll(() => mesh.close(), 60_000);
+afterAll(() => worker.stop().then(() => mesh.close()), 60_000);
 beforeEach(async () => {
   queueCount += 1;
   name = `mail-${queueCount}`;
@@ -67,8 +74,10 @@ function closeAfterTest<T extends { close(): Promise<void> }>(resource: T): T {
 
 async function runImport(...extraArgs: string[]): Promise<ImportReport> {
   const { code, stdout, stderr } = await cli(args("--json", ...extraArgs));
-  expect([code, stderr.replace(BUILTIN_WARNING, "")]).toEqual([0, ""]);
-  return JSON.parse(stdout) as ImportReport;
+  const report = JSON.parse(stdout) as ImportReport;
+  const isIncomplete = skipReasons(report) !== "" && !extraArgs.includes("--dry-run");
+  expect(code, stderr).toBe(Number(isIncomplete));
+  return report;
 }
 
 /** Like `runImport`, without the cost of starting a process. */
@@ -76,17 +85,13 @@ async function importInProcess(...extraArgs: string[]): Promise<ImportReport> {
   const [command] = importCommand().commands;
   expect(command?.parseOptions(extraArgs)).toEqual({ operands: [], unknown: [] });
   const flags = command?.opts() as Flags;
-  const warnings: string[] = [];
-  const report = await importQueue(mesh.redis.url, {
+  return importQueue(mesh.redis.url, {
     ...flags,
     ...{ queue: name, into: name, prefix: "bull", namespace: "" },
     gateway: gatewayClient(flags.url ?? mesh.http.url),
     config: loadConfig({ env: {} }).config,
-    warn: (line) => void warnings.push(line),
     onProgress: () => undefined,
   });
-  expect(warnings.filter((line) => !line.includes("is a built-in type"))).toEqual([]);
-  return report;
 }
 
 async function pendingCount(): Promise<unknown> {
@@ -340,7 +345,7 @@ describe.each([
       return "forward";
     });
 
-    expect(Object.values((await importInProcess("--drain", "--url", url)).left)).toEqual([1, 4]);
+    expect(Object.values((await importInProcess("--drain", "--url", url)).left)).toEqual([1, 4, 1]);
     expect(skipReasons(await importInProcess("--drain"))).toMatch(
       /different data.*different priority.*different runAt.*exists with different data/s,
     );
@@ -478,14 +483,14 @@ test("bad arguments are reported with their cause", SLOW, async () => {
   expect((await cli(["import", "bullmq", "localhost", "--queue", "a"])).code).toBe(2);
 });
 
-test("warns once about each built-in type", SLOW, async () => {
+test("a job that an example handler would run stays, and the command fails", SLOW, async () => {
   const queue = closeAfterTest(new bullmq6.Queue(name, redisOptions()));
-  for (const type of ["process", "process", "email"]) await queue.add(type, {});
+  for (const type of ["process", "sleep"]) await queue.add(type, {});
   await queue.upsertJobScheduler("nap", DAILY, { name: "sleep" });
 
-  expect((await cli(args("--dry-run"))).stderr.match(BUILTIN_WARNING)).toEqual([
-    expect.stringContaining('"sleep"'),
-    expect.stringContaining('"process"'),
-  ]);
-  expect((await cli(args("--dry-run", "--type", "email"))).stderr).toBe("");
+  const report = await runImport("--drain");
+
+  expect(report.tasks).toBe(1);
+  expect(skipReasons(report).match(/"sleep" is a built-in type/g)).toHaveLength(2);
+  expect(await runImport("--drain", "--type", "process")).toMatchObject({ tasks: 1, schedules: 1 });
 });

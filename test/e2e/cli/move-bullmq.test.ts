@@ -375,7 +375,10 @@ test("the queues of a Redis Cluster are found on every shard", SLOW, async () =>
 
   const common = ["bullmq", url, "--url", mesh.http.url, "--prefix", prefix, "--json"];
   expect(reportOf(await cli(["import", ...common, "--all"])).jobs).toBe(3);
-  await newQueue("{d}").add("only the mesh knows this queue", {});
+  await closeAfterTest(new Queue("{d}", { connection, prefix }, backend())).add(
+    "only the mesh knows this queue",
+    {},
+  );
   expect(reportOf(await cli(["export", ...common])).jobs).toBe(4);
   queues.push(closeAfterTest(new Queue("{d}", { connection, prefix })));
   expect(await Promise.all(queues.map((queue) => queue.getWaitingCount()))).toEqual([1, 1, 1, 1]);
@@ -411,6 +414,7 @@ test(
 
     await killMidway();
     reportOf(await cli(exportArgs("--json")));
+    expect(await redis.keys("*:lock")).toEqual([]);
     const numbers = Array.from({ length: size }, (_, n) => n);
     expect((await queue.getJobs("wait")).map(({ data }) => data as number).reverse()).toEqual(
       numbers,
@@ -486,7 +490,7 @@ test(
     const stopOld = produce(mail as unknown as Queue, oldFlows as unknown as FlowProducer);
     await afterMore("old");
 
-    const { child, exit } = await startFollowing("--when-opened");
+    const { child, exit } = await startFollowing();
     await afterMore("old");
 
     const newMail = newQueue("mail");
@@ -686,7 +690,7 @@ test("the old release has a queue to itself until the new one opens it", SLOW, a
   for (const name of ["mail", "reports"]) oldWorker(name, record("old"));
   await runs("old deduplicated");
 
-  const first = await startFollowing("--when-opened");
+  const first = await startFollowing();
   await mail.add("delayed", {}, { delay: 1_000 });
   await reports.upsertJobScheduler("tick", { every: 300 });
   await Promise.all([runs("old delayed"), runs("old tick")]);
@@ -695,10 +699,11 @@ test("the old release has a queue to itself until the new one opens it", SLOW, a
 
   first.child.kill("SIGKILL");
   await first.exit;
-  const { child, exit } = await startFollowing("--when-opened");
+  const { child, exit } = await startFollowing();
   const moved = newQueue("mail");
   expect(await moved.getJob("cancelled by new")).toMatchObject({ name: "cancelled by new" });
   await moved.remove("cancelled by new");
+  expect(await mail.remove("kept"), "the old release cannot reach a job that has moved").toBe(0);
   await moved.upsertJobScheduler("daily", DAILY, { data: "new" });
   expect(Number((await moved.add("numbered", {})).id)).toBeGreaterThan(100_000_000);
   newWorker("mail", record("new"));
@@ -720,14 +725,14 @@ test("the old release has a queue to itself until the new one opens it", SLOW, a
 
 test("an import that was killed moves what the new release has opened since", SLOW, async () => {
   await oldQueue("mail").add("job", {});
-  const first = await startFollowing("--when-opened");
+  const first = await startFollowing();
   first.child.kill("SIGKILL");
   await first.exit;
   // The call stops waiting for the import.
   const moved = newQueue("mail");
   expect(await moved.count()).toBe(0);
 
-  await startFollowing("--when-opened");
+  await startFollowing();
   expect(await moved.count()).toBe(1);
 });
 
@@ -742,7 +747,7 @@ test("opening a queue also moves the queues of its flows", SLOW, async () => {
   const [, pay, , late, unused, added] = names.map(oldQueue);
   await Promise.all([late, unused, added].map((queue) => queue.add("job", {})));
   await oldFlows.addBulk([flow("orders", "pay"), flow("ledger", "pay")]);
-  const { child, exit } = await startFollowing("--when-opened");
+  const { child, exit } = await startFollowing();
 
   expect(await newQueue("orders").getWaitingChildrenCount()).toBe(1);
   expect([await pay.count(), await late.count(), await unused.count()]).toEqual([0, 1, 1]);
@@ -753,6 +758,7 @@ test("opening a queue also moves the queues of its flows", SLOW, async () => {
 
   child.kill("SIGINT");
   expect(reportOf(await exit)).toMatchObject({ jobs: 9, stayed: [] });
+  expect(await redis.keys("*:lock")).toEqual([]);
   const ran: string[] = [];
   for (const name of names) newWorker(name, (job) => Promise.resolve(ran.push(job.name)));
   await waitFor("every job has run", () => ran.length === 11, WAIT_MS);
@@ -764,7 +770,7 @@ test("Ctrl-C after a deploy that never started leaves everything in Redis", SLOW
   await queue.add("job", {});
   await queue.upsertJobScheduler("daily", DAILY);
   const before = await contentsOf(queue);
-  const { child, exit } = await startFollowing("--when-opened");
+  const { child, exit } = await startFollowing();
 
   child.kill("SIGINT");
   expect(reportOf(await exit, 1)).toMatchObject({
@@ -784,7 +790,7 @@ test(
     await queue.add("job", {});
     await queue.upsertJobScheduler("daily", DAILY);
     const before = await contentsOf(queue);
-    const first = await startFollowing("--when-opened");
+    const first = await startFollowing();
     const moved = newQueue("mail");
     await moved.getJobCounts();
     await moved.close();
@@ -792,7 +798,7 @@ test(
     expect(reportOf(await first.exit)).toMatchObject({ jobs: 2 });
 
     reportOf(await cli(exportArgs("--json")));
-    await startFollowing("--when-opened");
+    await startFollowing();
     expect(await contentsOf(queue)).toEqual(before);
   },
 );
@@ -809,13 +815,17 @@ test("the applications of two databases move in and out separately", SLOW, async
   closeAfterTest(separate);
   await Promise.all([first.add("first", {}), second.add("second", {})]);
   await runImport();
+  const other = new Queue("mail", { connection: { port: 1 }, prefix }, backend());
+  await expect(closeAfterTest(other).count()).rejects.toThrow("belongs to the Redis");
+  const tunnelled = new Queue("mail", { connection: { host: "redis" }, prefix }, backend());
+  expect(await closeAfterTest(tunnelled).count()).toBe(1);
 
   const oneQueue = ["--queue", "mail", "--prefix", prefix, "--backend"];
   const copyArgs = inSecond(importArgs(...oneQueue)).filter((arg) => arg !== "--all");
   for (const args of [inSecond(importArgs()), copyArgs])
     expect(await cli(args)).toMatchObject({
       code: 1,
-      stderr: expect.stringContaining("belongs to Redis database 0, not 1") as string,
+      stderr: expect.stringMatching(/belongs to the Redis \S+\/0, not \S+\/1/) as string,
     });
   expect(await cli([...copyArgs, "--namespace", "second", "--drain"])).toMatchObject({ code: 0 });
   await second.add("later", {});
@@ -827,7 +837,7 @@ test("the applications of two databases move in and out separately", SLOW, async
 
   expect(await cli(inSecond(exportArgs()))).toMatchObject({
     code: 1,
-    stderr: expect.stringContaining("belongs to Redis database 0, not 1") as string,
+    stderr: expect.stringMatching(/belongs to the Redis \S+\/0, not \S+\/1/) as string,
   });
   expect(reportOf(await cli(exportArgs("--json")))).toMatchObject({ jobs: 1 });
   await moved.add("new", {});
@@ -840,7 +850,7 @@ test("the applications of two databases move in and out separately", SLOW, async
     ["1 new"],
     [],
   ]);
-  const merged = reportOf(await cli(inSecond(importArgs("--json", "--merge"))));
+  const merged = reportOf(await cli(inSecond(importArgs("--json", "--namespace", "_default"))));
   expect(merged).toMatchObject({ jobs: 2 });
 });
 
@@ -915,6 +925,7 @@ test("after a deploy that was abandoned, an export leaves Redis its schedulers",
   const jobIds = async () => (await cron.getJobs()).map(({ id }) => id).sort();
 
   const { child, exit } = await startFollowing();
+  await newQueue("cron").count();
   child.kill("SIGKILL");
   await exit;
   await cron.removeJobScheduler("removed");
@@ -956,7 +967,7 @@ test("a selection that matches no queue is rejected before anything moves", SLOW
 });
 
 test("an import that follows Redis waits out an outage of either side", SLOW, async () => {
-  const [queue, moved] = [oldQueue("mail").on("error", () => undefined), newQueue("mail")];
+  const queue = oldQueue("mail").on("error", () => undefined);
   let added = 0;
   const add = () => queue.add("n", {}, { jobId: `job${(added += 1)}` });
   const hasMoved = () =>
@@ -964,6 +975,8 @@ test("an import that follows Redis waits out an outage of either side", SLOW, as
   await add();
   const { child, exit, logs } = await startFollowing("--except", "later");
   await logs('no queue is named "later" yet');
+  const moved = newQueue("mail");
+  await moved.count();
 
   await redis.call("CLIENT", "KILL", "TYPE", "normal");
   await logs("waiting for Redis");

@@ -274,11 +274,22 @@ describe.skipIf(process.platform !== "linux")("a copy (127.0.0.2 needs Linux)", 
       "--url",
       `https://127.0.0.5:${single.gatewayPort}`,
     ];
-    await outputOf(cli(["export", "bullmq", scratch.url, ...source]));
+    await outputOf(cli(["export", "bullmq", scratch.url, "--namespace", "_default", ...source]));
     const target = ["--connection-string", productionString, "--url", production.http.url];
-    const selection = ["--queue", "jobs", "--backend", "--drain", ...target];
-    const imported = await outputOf(cli(["import", "bullmq", scratch.url, ...selection]));
-    expect(imported).toMatch(/left +1 job/);
+    const selection = [
+      "--queue",
+      "jobs",
+      "--backend",
+      "--drain",
+      "--namespace",
+      "_default",
+      ...target,
+    ];
+    const imported = await cli(["import", "bullmq", scratch.url, ...selection]);
+    expect(imported).toMatchObject({
+      code: 1,
+      stdout: expect.stringMatching(/left +1 job/) as string,
+    });
     expect((await jobs.getJob("1"))?.data).toEqual({ n: 3 });
     expect(await (await jobs.getJob("2"))?.getState()).toBe("delayed");
     expect(await jobs.getJobSchedulers()).toMatchObject([{ key: "often" }]);

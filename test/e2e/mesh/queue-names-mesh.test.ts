@@ -79,16 +79,19 @@ describe("an obliterated queue", () => {
 
     await Promise.all(queues.map((queue) => queue.obliterate()));
 
-    expect(await listed(true)).toEqual([]);
+    // A queue with a worker keeps the variable that names its owner.
+    expect([await listed(), await listed(true)]).toEqual([[], ["gone-0"]]);
     expect(await metricsText()).not.toContain("gone");
-    expect((await namesInRedis()).filter((name) => name.includes("gone"))).toEqual([]);
     const statistics = await mesh.http.expectOk<{ queues: object }>("GET", "/statistics");
     expect(statistics.queues).toEqual({});
     expect(await mesh.http.expectOk("GET", "/queues/gone-0")).toMatchObject({
       counts: { pending: 0, completed: 0 },
     });
     await worker.close();
-    expect(await listed()).toEqual([]);
+    await expect.poll(() => queues[0]?.getWorkersCount()).toBe(0);
+    await queues[0]?.obliterate();
+    expect(await listed(true)).toEqual([]);
+    expect((await namesInRedis()).filter((name) => name.includes("gone"))).toEqual([]);
   });
 
   test("stays listed if it has a task of another client", async () => {

@@ -76,6 +76,8 @@ local function take_job(queue, id, list, score)
   local hash = collection("HGETALL", hash_key)
   if not hash then return end
   call("DEL", hash_key)
+  -- BullMQ reports the removal of a missing job as a success, unless the job is locked.
+  call("SET", key .. ":lock", shared.held, "NX")
   if not list then
     list = "wait"
     for _, name in ipairs(shared.jobSets) do

@@ -147,6 +147,7 @@ describe("only on a mesh", () => {
       "a jobId of over 4096 characters",
       (queue) => queue.add("a", {}, { jobId: "x".repeat(4_097) }),
     ],
+    ["the option repeat", (queue) => queue.add("a", {}, { repeat: { every: 1_000 } })],
     ["a delay of over ten years", (queue) => queue.add("a", {}, { delay: 1e12 })],
   ])(
     "%s is rejected with an error that names it, and nothing is stored",
@@ -191,12 +192,25 @@ describe("only on a mesh", () => {
     });
   });
 
+  test("a job fails if the mesh rejects the record of its failure", async () => {
+    const queue = newMeshApplication("rejected").queue();
+    const job = await queue.add("a", {}, { priority: 1, attempts: 2 });
+
+    newMeshApplication("rejected", { priority: () => -1 }).worker(() =>
+      Promise.reject(new Error("no")),
+    );
+
+    await waitForCounts(queue, { active: 0, failed: 1 });
+    expect((await queue.getJob(job.id ?? ""))?.failedReason).toMatch(/could not be stored.*: no$/);
+  });
+
   test("the jobs of a killed worker process resume before their locks would expire", async () => {
     const app = newMeshApplication("killed");
     const queue = app.queue();
     await queue.addBulk(["a", "b", "c"].map((name) => ({ name, data: {} })));
     const script = fileURLToPath(new URL("stuck-worker.mjs", import.meta.url));
-    const child = spawn(process.execPath, [script, app.name, JSON.stringify(backendOptions())], {
+    const options = JSON.stringify({ ...backendOptions(), namespace: "_default" });
+    const child = spawn(process.execPath, [script, app.name, options], {
       env: plainEnvironment(),
       stdio: ["ignore", "pipe", "inherit"],
     });
@@ -303,7 +317,8 @@ describe("only on a mesh", () => {
     await queue.add("new", {});
     const names: string[] = [];
 
-    const events = new QueueEvents(app.name, { connection: {}, lastEventId: `${sinceMs}-0` });
+    const { connection } = app;
+    const events = new QueueEvents(app.name, { connection, lastEventId: `${sinceMs}-0` });
     onTestFinished(() => events.close());
     events.on("added", ({ name }) => names.push(name));
 

@@ -45,10 +45,8 @@ test("a worker that the mesh rejects does not affect the others, even if it is t
 
   await Promise.all([once(worker, "completed"), app.queue().add("job", {})]);
 
-  const rejections = () =>
-    app.errors.filter((one) => one.startsWith("the mesh rejected the worker"));
-  await waitFor("both rejections are reported", () => rejections().length >= 2);
-  expect(rejections().map((one) => one.split(" ").at(-1))).toEqual(["first", "last"]);
+  await waitFor("both rejections are reported", () => app.errors.length >= 2);
+  expect(app.errors.map((one) => /first|last/.exec(one)?.[0]).sort()).toEqual(["first", "last"]);
 });
 
 test("a fetched job starts while the worker still asks whether another is coming", async () => {

@@ -1,7 +1,7 @@
 // Runs two applications with the same queue names on one mesh.
 import { once } from "node:events";
 import { FlowProducer, Queue, QueueEvents, Worker } from "bullmq";
-import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { meshQueueName, taskmeshBackend } from "../../../../src/sdk/bullmq/index.js";
 import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
 import { TestTokens } from "../../../support/tokens.js";
@@ -20,9 +20,12 @@ afterAll(async () => {
   tokens.remove();
 });
 
-function application(namespace?: string, { token = tokens.admin, connection = {} } = {}) {
+function application(
+  namespace?: string,
+  { token = tokens.admin, connection = {}, timeoutMs = 60_000 } = {},
+) {
   const nodes = mesh.addressOf("n1");
-  const backend = taskmeshBackend({ nodes, token, namespace, timeoutMs: 60_000 });
+  const backend = taskmeshBackend({ nodes, token, namespace, timeoutMs });
   const options = { connection };
   const track = <T extends { close(): Promise<void> }>(object: T): T => {
     onTestFinished(() => object.close());
@@ -92,18 +95,85 @@ test("a namespace changes no other name, and cannot collide with one", () => {
   );
 });
 
-test("a queue with two databases in one process is reported once", async () => {
-  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
-  onTestFinished(() => warn.mockRestore());
-  const open = (db: number) => application(undefined, { connection: { db } });
-  await open(1).queue("shared").add("job", {});
-  await open(1).queue("shared").add("job", {});
-  expect(warn).not.toHaveBeenCalled();
+const REJECTED = /belongs to the Redis .*TASKMESH_BULLMQ_NAMESPACE=_default/;
 
-  open(2).worker("shared");
-  await waitFor("the worker has reported the queue", () => warn.mock.calls.length > 0);
-  await open(3).queue("shared").add("job", {});
-  expect(warn.mock.calls).toEqual([
-    [expect.stringContaining("databases 1 and 2"), { code: "TASKMESH_BULLMQ_SHARED_QUEUE" }],
-  ]);
+test.for([{ db: 1 }, { port: 6380 }, { url: "redis://other" }])(
+  "an application on %o is rejected until it names its namespace",
+  async (connection) => {
+    const name = `owned-${Object.keys(connection).join()}`;
+    await application().queue(name).add("job", "first");
+    await application("", { connection: { host: "127.0.0.1" } })
+      .queue(name)
+      .add("job", "first");
+
+    const second = application(undefined, { connection });
+    const worker = second.worker(name);
+    const errors = await Promise.all(
+      [worker, second.events(name)].map((one) => once(one, "error")),
+    );
+    expect(errors.map(String)).toEqual(errors.map(() => expect.stringMatching(REJECTED) as string));
+    for (const call of [
+      () => worker.waitUntilReady(),
+      () => second.queue(name).add("job", "second"),
+      () => second.queue(name).getJobs(),
+      () => second.flows().add({ name: "job", queueName: name }),
+    ])
+      await expect(call()).rejects.toThrow(REJECTED);
+
+    const same = application("_default", { connection });
+    same.worker(name);
+    await waitFor("the stored jobs have run", () => same.ran.length === 2);
+    expect([same.ran, second.ran]).toEqual([["first", "first"], []]);
+  },
+);
+
+test("of two applications that start together, only one gets the queue", async () => {
+  const add = (namespace: string) =>
+    Promise.allSettled(
+      [1, 2].map((db) =>
+        application(namespace, { connection: { db } }).queue("race").add("job", db),
+      ),
+    );
+  expect((await add("")).map(({ status }) => status).sort()).toEqual(["fulfilled", "rejected"]);
+  expect((await add("one")).map(({ status }) => status)).toEqual(["fulfilled", "fulfilled"]);
+});
+
+test("an obliterated queue keeps its owner while that uses it", async () => {
+  const first = application();
+  const [queue, worker] = [first.queue("wiped"), first.worker("wiped")];
+  const addOther = () =>
+    application("", { connection: { db: 1 } })
+      .queue("wiped")
+      .add("job", {});
+  await worker.waitUntilReady();
+  await queue.obliterate();
+  await expect(addOther()).rejects.toThrow(REJECTED);
+
+  await worker.close();
+  await waitFor("the worker has left", async () => (await queue.getWorkersCount()) === 0);
+  await queue.obliterate();
+  await queue.add("job", {});
+  await expect(addOther()).rejects.toThrow(REJECTED);
+  await queue.obliterate();
+  await addOther();
+});
+
+// It stops the mesh, so it runs last.
+test("waitUntilFinished waits out an outage, and throws once its queue is closed", async () => {
+  const app = application("", { timeoutMs: 200 });
+  const [queue, closed, events] = [app.queue("outage"), app.queue("outage"), app.events("outage")];
+  const jobs = await Promise.all([queue.add("job", {}), closed.add("job", {})]);
+  await Promise.all([events.waitUntilReady(), queue.waitUntilReady()]);
+  await mesh.stopNode("n1");
+
+  const late = app.events("outage").on("error", () => undefined);
+  const worker = app.worker("outage").on("error", () => undefined);
+  const waits = [events, late].map((one) => jobs[0].waitUntilFinished(one));
+  const abandoned = jobs[1].waitUntilFinished(events).catch(String);
+  await expect(jobs[0].waitUntilFinished(events, 500)).rejects.toThrow("timed out");
+  await Promise.all([closed.close(), once(worker, "error")]);
+  expect(await abandoned).toMatch(/^Error/);
+  await mesh.startNode("n1");
+
+  expect(await Promise.all(waits)).toEqual([1, 1]);
 });

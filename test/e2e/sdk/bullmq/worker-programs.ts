@@ -145,6 +145,38 @@ export const WORKER_PROGRAMS: readonly Program[] = [
     expected: { outcomes: [{ pages: 1 }, "no route"], late: { pages: 1 } },
   },
   {
+    title: "an attempt ends after any backoff and any error",
+    async run(app) {
+      const queue = app.queue();
+      const backoffs = [Date.now() + 5_000, 3_660 * 24 * HOUR_MS - 1, 1e30];
+      for (const backoff of backoffs) await queue.add("far", "no", { attempts: 2, backoff });
+      for (const text of ["\ud800", "\0", "\u0001", "€"]) await queue.add("odd", text);
+      await queue.upsertJobScheduler("rare", { every: 1e12 }, { data: "no" });
+      app.worker(({ data }) => Promise.reject(new Error(String(data).repeat(300_000))));
+      await waitForCounts(queue, { active: 0, delayed: 4, failed: 5 });
+      return { made: (await queue.getDelayed()).map(({ attemptsMade }) => attemptsMade).sort() };
+    },
+    expected: { made: [0, 1, 1, 1] },
+  },
+  {
+    title: "a long log is kept whole",
+    async run(app) {
+      const queue = app.queue();
+      const lines = Array.from({ length: 1_500 }, (_, n) => `${n}`.padEnd(100, "."));
+      const large = Array.from({ length: 120 }, () => "€".repeat(65_000));
+      const texts = [lines, [`.${"😀".repeat(70_000)}`], large];
+      for (const index of texts.keys()) await queue.add("verbose", index);
+      app.worker((job) => Promise.all(texts[Number(job.data)].map((line) => job.log(line))));
+      await waitForCounts(queue, { completed: 3 });
+      const logs = await Promise.all(["1", "2", "3"].map((id) => queue.getJobLogs(id)));
+      return {
+        count: logs[0].count,
+        isWhole: logs.map((log, index) => log.logs.join("") === texts[index].join("")),
+      };
+    },
+    expected: { count: 1_500, isWhole: [true, true, true] },
+  },
+  {
     title: "logs and progress are readable while a job runs and afterwards",
     async run(app) {
       const queue = app.queue();

@@ -19,6 +19,7 @@ end
 
 local function write_job(queue, job)
   local key, fields = live(queue, job.id), fields_of(job.hash)
+  if call("GET", key .. ":lock") == shared.held then call("DEL", key .. ":lock") end
   if call("EXISTS", key) == 1 then return end
   call_in_chunks("HSET", key, job.hash)
   call_in_chunks("RPUSH", key .. ":logs", job.logs)

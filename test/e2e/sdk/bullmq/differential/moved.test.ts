@@ -35,9 +35,11 @@ afterAll(() => Promise.all([redis.close(), mesh.close()]));
 async function moveTo(backend: Backend): Promise<void> {
   const session = new Session({ nodes: mesh.nodes, timeoutMs: 60_000 });
   const release = session.acquire();
-  const endpoints = new Endpoints(new RedisCatalog(redis.redis.url), session, { namespace: "" });
+  const endpoints = new Endpoints(new RedisCatalog(redis.redis.url), session, {
+    namespace: "_default",
+  });
   try {
-    if (backend === mesh) requireComplete(await new Importer(endpoints, "once").finish(), "redis");
+    if (backend === mesh) requireComplete(await new Importer(endpoints, false).finish(), "redis");
     else requireComplete(await new Exporter(endpoints, "6").run(false), "mesh");
   } finally {
     await Promise.all([endpoints.catalog.close(), release()]);

@@ -86,33 +86,32 @@ async function run(body: string, { topLevel = "bullmq", flags = PRELOAD, env }: 
   };
 }
 
-test("the preload names each nested or bundled copy of BullMQ 5 once", async () => {
+test("the preload rejects a nested or bundled copy of BullMQ 5, unless its queue stays on Redis", async () => {
   const body = `
-    for (const [n, copy] of [require(${JSON.stringify(BULLMQ_5)}), require(${JSON.stringify(bundles.old)})].entries()) {
+    const errors = [];
+    for (const copy of [require(${JSON.stringify(BULLMQ_5)}), require(${JSON.stringify(bundles.old)})]) {
       class Own extends copy.Queue {}
-      for (const name of ["wanted", "old" + n, "old" + n]) await open(Own, name).add("job", {});
+      await open(Own, "wanted").add("job", {});
       await open(copy.FlowProducer).waitUntilReady();
+      try { open(Own, "old"); } catch ({ message }) { errors.push(message); }
     }
     await open(require("bullmq").Queue, "new").add("job", {});
-    return typeof new Error().stack;`;
-  expect(await run(body, { env: { TASKMESH_BULLMQ_REDIS_QUEUES: "wanted" } })).toEqual({
-    result: "string",
-    onRedis: ["old0", "old1", "wanted"],
-    warnings: [
-      expect.stringContaining(
-        `BullMQ 5.81.6 in ${BULLMQ_5} stays on Redis, starting with the queue "old0"`,
-      ),
-      expect.stringContaining(`bundled in ${bundles.old} stays on Redis`),
+    return [typeof new Error().stack, ...errors];`;
+  expect(await run(body, { env: { TASKMESH_BULLMQ_REDIS_QUEUES: "wanted" } })).toMatchObject({
+    onRedis: ["wanted"],
+    result: [
+      "string",
+      expect.stringContaining(`BullMQ 5.81.6 in ${BULLMQ_5} cannot use a mesh for the queue "old"`),
+      expect.stringContaining(`bundled in ${bundles.old} cannot use a mesh`),
     ],
   });
 });
 
-test("the preload names a top-level BullMQ 5, which keeps working", async () => {
-  const body = `await open(require("bullmq").FlowProducer).add({ name: "job", queueName: "old" });`;
-  expect(await run(body, { topLevel: "bullmq5", env: COMPAT })).toMatchObject({
-    onRedis: ["old"],
-    warnings: [expect.stringContaining("stays on Redis, starting with a flow producer")],
-  });
+test("the preload rejects a top-level BullMQ 5", async () => {
+  const body = `open(require("bullmq").FlowProducer);`;
+  await expect(run(body, { topLevel: "bullmq5", env: COMPAT })).rejects.toThrow(
+    "cannot use a mesh for a flow producer",
+  );
 });
 
 test("without a top-level BullMQ, the preload switches and extends a bundled one", async () => {
@@ -124,17 +123,6 @@ test("without a top-level BullMQ, the preload switches and extends a bundled one
     result: [{ key: "yearly" }],
     onRedis: [],
     warnings: [],
-  });
-});
-
-test("without the layer, repeat runs once as on Redis, and a warning says so", async () => {
-  const body = `
-    const queue = open(require("bullmq").Queue, "once");
-    for (const name of ["first", "second"]) await queue.add(name, {}, { repeat: { every: 1000 } });
-    return [await queue.getWaitingCount(), "getRepeatableJobs" in queue];`;
-  expect(await run(body)).toMatchObject({
-    result: [2, false],
-    warnings: [expect.stringContaining('The job "first" of the queue "once" runs only once')],
   });
 });
 
@@ -224,19 +212,18 @@ test("a sandbox with its own environment inherits the namespace", async () => {
   expect(await run(count)).toMatchObject({ result: 0 });
 });
 
-test("a process reports a queue that another has used with another database", async () => {
-  const warningsOf = async (connection: object, env = {}) => {
+test("a process is rejected for a queue that another has used with another database", async () => {
+  const add = (connection: object, env = {}) => {
     const body = `
       opened.push(new (require("bullmq").Queue)("databases", { connection: ${JSON.stringify(connection)} }));
-      await opened[0].add("job", {});`;
-    return (await run(body, { env })).warnings;
+      return (await opened[0].add("job", {})).id;`;
+    return run(body, { env });
   };
-  expect(await warningsOf({ host: "127.0.0.1" })).toEqual([]);
-  expect(await warningsOf({ db: 1 }, { TASKMESH_BULLMQ_NAMESPACE: "other" })).toEqual([]);
-  expect(await warningsOf({ db: 1 })).toEqual([expect.stringContaining("databases 0 and 1")]);
-  // Later releases of one application: another address, and then none.
-  expect(await warningsOf({ url: "redis://localhost:1/1" })).toEqual([]);
-  expect(await warningsOf({})).toEqual([]);
+  await add({ host: "127.0.0.1" });
+  await expect(add({ db: 1 })).rejects.toThrow("localhost:6379/0, not localhost:6379/1");
+  expect(await add({ db: 1 }, { TASKMESH_BULLMQ_NAMESPACE: "_default" })).toMatchObject({
+    result: "2",
+  });
 });
 
 test.for([
