@@ -18,7 +18,7 @@ from celery.result import AsyncResult
 from conftest import HERE, WAIT_SECONDS, eventually
 from kombu import Connection
 
-from taskmesh import App
+from taskmesh import App, RefusedError
 from taskmesh.celery.migration.destination import Destination
 from taskmesh.celery.migration.mesh_source import MeshSource
 from taskmesh.celery.migration.redis_source import RedisSource
@@ -106,7 +106,9 @@ def test_a_copy_a_limit_and_a_filter_leave_the_rest(apps):
         assert migrate(source, destination, limit=2) == 2
         assert migrate(source, destination) == 1
         assert migrate(destination, source, queues="celery:old") == 8
-        assert migrate(source, destination) == 0
+        assert migrate(source, destination, queues="celery") == 0
+    with pytest.raises(RefusedError, match="old is not in task_queues"):
+        migrate(*apps)
 
 
 def fail(*_):

@@ -9,9 +9,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 from celery import signals, states
@@ -45,18 +44,27 @@ class Cancellation:
     """Passes a task to the worker's event loop, which may use the backend and send events."""
 
     task: Task
-    reported: Future[None] = field(default_factory=Future)
+    #: Belongs to the background loop. A green pool's locks must not be shared with that thread.
+    reported: asyncio.Future[None]
 
     def report(self, channel: Channel) -> None:
-        if not self.reported.set_running_or_notify_cancel():
+        if self.reported.cancelled():
             return
+        failure = None
         try:
             if (message := stored_message(channel, self.task)) and "task" in message.headers:
                 _mark_as_revoked(message)
         except Exception as error:
-            self.reported.set_exception(error)
-        else:
+            failure = error
+        self.reported.get_loop().call_soon_threadsafe(self._finish, failure)
+
+    def _finish(self, failure: Exception | None) -> None:
+        if self.reported.cancelled():
+            return
+        if failure is None:
             self.reported.set_result(None)
+        else:
+            self.reported.set_exception(failure)
 
 
 async def follow(
@@ -113,8 +121,8 @@ async def _catch_up(
             [page] = await read(query)
             for task in (one.task for one in page.tasks):
                 if task.finished_at_ms >= start_ms and not _is_cancelled_by_celery(task):
-                    deliver(cancellation := Cancellation(task))
-                    await asyncio.wrap_future(cancellation.reported)
+                    deliver(cancellation := Cancellation(task, asyncio.Future()))
+                    await cancellation.reported
         if not page.cursor:
             break
         query.range.cursor = page.cursor
