@@ -120,7 +120,7 @@ LIMITS = [
     ("run_at", *(datetime(year, 1, 1, tzinfo=UTC) for year in (1970, 1969, 2999))),
     ("backoff", Backoff(DAY, jitter=1), Backoff(DAY + 1), Backoff(1, jitter=2)),
     ("unique_key", "😀" * 128, "😀" * 129, "a\0"),
-    ("idempotency_key", "", "\x85"),
+    ("idempotency_key", "k", "", "\x85"),
     ("concurrency_key", "k", ""),
     ("requires", ["l" * 128] * 16, ["l"] * 17, ["l" * 129], [""]),
     ("metadata", {"a": "v" * 256}, {"a": ""}, {"a b": 1}, {str(n): n for n in range(17)}),
