@@ -13,7 +13,7 @@ from uuid import uuid4
 import pytest
 from conftest import eventually
 from django.db import transaction
-from shop.tasks import autoretry, echo, fail, retry_until, spin
+from shop.tasks import autoretry, echo, fail, identity, retry_until, spin
 
 from taskmesh import TaskFailedError
 from taskmesh.django import (
@@ -141,6 +141,7 @@ def test_arguments_results_and_limits(running: None) -> None:
     kwargs = {"args": [{"$type": "uuid", "$value": 1}], "self": None}
     result = echo.delay(*args, **kwargs)
     assert result.get(60) == repr((args, kwargs))
+    assert identity.delay({"values": args}).get(60) == {"values": list(args)}
     assert (result.state, result.ready(), result.successful()) == ("SUCCESS", True, True)
     assert celery_app.send_task("shop.tasks.echo", [1], ignore_result=True).get(60) is None
     assert spin.apply_async(soft_time_limit=0.05).get(60) == "cleaned up"

@@ -60,9 +60,9 @@ def test_a_task_is_still_a_function() -> None:
 def test_arguments_are_checked_on_submission_and_in_the_worker() -> None:
     with pytest.raises(TypeError, match="missing a required argument: 'a'"):
         add.submit(b=1)  # type: ignore[call-arg]
-    with pytest.raises(TaskFailedError, match=r"NonRetryableError.*does not fit add") as failure:
-        app.submit("add", {"c": 1}).result(timeout=60)
-    assert failure.value.task.attempts == 1
+    with pytest.raises(TaskFailedError, match=r"InvalidDataError.*does not fit add") as failure:
+        app.submit("add", {"c": 1}, max_attempts=2, backoff=Backoff(delay=0.01)).result(timeout=60)
+    assert failure.value.task.attempts == 2
 
 
 def test_a_handler_can_request_or_prevent_a_retry() -> None:

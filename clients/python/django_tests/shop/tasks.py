@@ -95,6 +95,11 @@ def echo(*args, **kwargs):
     return repr((args, kwargs))
 
 
+@shared_task
+def identity(value):
+    return value
+
+
 @shared_task(bind=True)
 def fail(self):
     raise KeyError("once")

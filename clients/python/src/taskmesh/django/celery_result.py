@@ -8,6 +8,7 @@ from ..client.handle import Handle
 from ..errors import RefusedError, TaskFailedError, TaskmeshError
 from ..task_info import TaskInfo
 from .registry import app
+from .tagged_task import untagged
 from .transactions import cancel_unsent, withdraw
 from .unsupported import unsupported_attribute, unsupported_option
 
@@ -45,7 +46,7 @@ class AsyncResult:
         for option in options.keys() - {"interval", "disable_sync_subtasks"}:
             raise unsupported_option("AsyncResult.get", option)
         try:
-            return self.handle.result(timeout)
+            return untagged(self.handle.result(timeout))
         except TaskFailedError as error:
             if propagate:
                 raise
@@ -75,7 +76,7 @@ class AsyncResult:
             return None
         if task.status in ("completed", "dead", "cancelled"):
             return self.get(propagate=False)
-        return _custom_state(task).get("meta")
+        return untagged(_custom_state(task).get("meta"))
 
     info = result
 

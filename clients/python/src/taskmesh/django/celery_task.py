@@ -35,7 +35,7 @@ from .celery_options import (
 )
 from .celery_result import REVOKE_EVENT, AsyncResult
 from .registry import app, type_of
-from .tagged_task import TaggedTask, untagged
+from .tagged_task import TaggedTask, tagged, untagged
 from .unsupported import unsupported, unsupported_attribute, unsupported_option
 
 R = TypeVar("R")
@@ -226,7 +226,7 @@ class SharedTask(TaggedTask[..., R]):
             raise unsupported("update_state() for another task")
         if state in ("SUCCESS", "FAILURE", "REVOKED"):
             raise unsupported(f"update_state(state={state!r})", "return, or raise an exception")
-        current_task().progress({"state": state, "meta": meta})
+        current_task().progress({"state": state, "meta": tagged(meta)})
 
     def retry(
         self,

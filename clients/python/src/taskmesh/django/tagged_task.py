@@ -81,8 +81,11 @@ class TaggedTask(DjangoTask[P, R]):
         return Any
 
     def _result_json(self, value: Any) -> str:
-        """A task that was written for Celery may return a date without an annotation."""
-        return json_of(value, "result")
+        """Tags the values that the return annotation does not preserve."""
+        try:
+            return super()._result_json(value)
+        except ValueError:
+            return json_of(tagged(value), "result")
 
     def _data_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         return {key: tagged(value) for key, value in super()._data_of(args, kwargs).items()}
