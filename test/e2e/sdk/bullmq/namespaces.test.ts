@@ -2,7 +2,10 @@
 import { once } from "node:events";
 import { FlowProducer, Queue, QueueEvents, Worker } from "bullmq";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { writeJson } from "../../../../src/sdk/bullmq/changes.js";
+import { openQueue } from "../../../../src/sdk/bullmq/factory.js";
 import { meshQueueName, taskmeshBackend } from "../../../../src/sdk/bullmq/index.js";
+import { Session } from "../../../../src/sdk/bullmq/session.js";
 import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
 import { TestTokens } from "../../../support/tokens.js";
 import { waitFor } from "../../../support/wait-for.js";
@@ -136,6 +139,20 @@ test("of two applications that start together, only one gets the queue", async (
     );
   expect((await add("")).map(({ status }) => status).sort()).toEqual(["fulfilled", "rejected"]);
   expect((await add("one")).map(({ status }) => status)).toEqual(["fulfilled", "fulfilled"]);
+});
+
+test("a queue belongs to the database that release 0.6 has recorded", async () => {
+  const session = new Session({ nodes: mesh.addressOf("n1"), token: tokens.admin });
+  onTestFinished(session.acquire());
+  const stored = openQueue(session, "upgraded");
+  await stored.transact([writeJson(stored.variable("bullmq-database"), 2)]);
+  const add = (db: number) =>
+    application("", { connection: { host: "cache", db } })
+      .queue("upgraded")
+      .add("job", {});
+
+  await expect(add(1)).rejects.toThrow("belongs to the Redis database 2, not cache:6379/1");
+  await add(2);
 });
 
 test("an obliterated queue keeps its owner while that uses it", async () => {
