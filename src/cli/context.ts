@@ -36,6 +36,20 @@ export interface ClientOptions extends CommonOptions {
 
 /** A command with validated options. Their errors name the flag. */
 export class CliCommand extends Command {
+  /** Rejects a repeated option, unless its help calls it repeatable. The last value would replace the others. */
+  override addOption(option: Option): this {
+    let count = 0;
+    const isCollected = option.variadic || option.description.includes("(repeatable)");
+    this.on(`option:${option.name()}`, () => {
+      count += 1;
+      if (count > 1 && option.required && !isCollected)
+        throw usageError(
+          `--${option.name()} is given more than once: give it once, with commas if it takes a list`,
+        );
+    });
+    return super.addOption(option);
+  }
+
   integer(flags: string, help: string, min: number, max: number, fallback?: number): this {
     return this.option(flags, help, integerParser(flagOf(flags), min, max), fallback);
   }

@@ -188,6 +188,8 @@ def test_two_applications_declare_and_run_their_own_task(taskmesh_mesh: Temporar
         handles = [other.submit(name, queue=queue) for queue in queues * 10]
         assert [handle.result(timeout=60) for handle in handles] == [*queues] * 10
         assert handles[0].info().max_attempts == 1
+        assert blog.submit(name).result(timeout=60) == "blog"
+        assert shop.schedules.put(name, "0 0 1 1 *", name).queue == "shop"
 
 
 def test_a_key_reaches_handlers_lists_and_schedules() -> None:

@@ -54,10 +54,10 @@ def test_a_parent_leaves_its_slot_to_its_child(taskmesh_mesh: TemporaryMesh) -> 
 
 
 @pytest.mark.parametrize(
-    ("slots", "queues", "expected_runs"), [(2, [], 1), (1, ["default"], 1), (1, [], 2)]
+    ("slots", "queues", "expected_runs"), [(2, None, 1), (1, ["default"], 1), (1, None, 2)]
 )
 def test_only_a_deadlock_replays_a_parent(
-    taskmesh_mesh: TemporaryMesh, slots: int, queues: list[str], expected_runs: int
+    taskmesh_mesh: TemporaryMesh, slots: int, queues: list[str] | None, expected_runs: int
 ) -> None:
     app, runs = App(), []
     child = app.task(name="child", queue="paused-children")(lambda: None)

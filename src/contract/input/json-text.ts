@@ -73,7 +73,8 @@ function findLoss(value: unknown, depth: number, allowsVoid: boolean): Loss | un
     }
     return undefined;
   }
-  const opaqueKind = value.constructor === Object ? undefined : opaqueKindOf(value);
+  const opaqueKind =
+    Object.getPrototypeOf(value) === Object.prototype ? undefined : opaqueKindOf(value);
   if (opaqueKind !== undefined) return lossOf(opaqueKind);
   for (const key in object) {
     const member = object[key];

@@ -161,6 +161,7 @@ export function submitRequest(options: SharedOptions, resolved: Resolved): Submi
     acceptsUnknownType: undefined,
     matchesFinished: undefined,
     largeData: undefined,
+    declaresQueue: undefined,
     metadata: options.metadata ? { ...options.metadata } : {},
   } satisfies Complete<SubmitTaskRequest>;
 }

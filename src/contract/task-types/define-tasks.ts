@@ -82,8 +82,8 @@ export function withDefaults<Options>(type: TaskType | undefined, options: Optio
 /** The task types of an application, to be shared by its clients and its workers. */
 export function defineTasks<const Types extends TaskTypes>(types: Types): Types {
   for (const [name, type] of Object.entries(types)) {
-    const option = DEFAULTABLE_OPTIONS.find((one) => one in type && type.defaults === undefined);
-    if (option !== undefined)
+    const option = Object.keys(type).find((one) => one !== "data" && one !== "result");
+    if (option !== undefined && type.defaults === undefined)
       throw new TypeError(
         `defineTasks(): wrap the options of "${name}" in task(), or ${option} has no effect`,
       );

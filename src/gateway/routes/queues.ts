@@ -77,8 +77,8 @@ async function changeLimits({
   const {
     paused,
     name: nameInBody,
-    counts,
-    pausedByCopy,
+    counts: _counts,
+    pausedByCopy: _pausedByCopy,
     ...fields
   } = validated(queueLimits, request.body);
   requireSameName(name, nameInBody);

@@ -86,7 +86,6 @@ export function createConsensus(
     new QueueSnapshots({ dump: redis.dump, storage, appliedWatch: redis.appliedWatch }),
     (reason) => logger.error({ reason }, "the log is inconsistent"),
   );
-  redis.types = machine.types;
   machine.cacheDefinitionsFrom(recentEntriesStart(storage));
   const incarnations = new Incarnations();
   const addresses = new NodeAddresses({

@@ -1,7 +1,11 @@
 // Retries, cancels or deletes many tasks. The leader resolves the selection into IDs, so the command in the log
 // names each task. Redis skips those whose state has changed by the time it applies the command.
 import { requireThat } from "../../contract/errors.js";
-import { DEPENDENTS_RULE, DESCENDANTS_RULE } from "../../contract/input/bulk-actions.js";
+import {
+  DEPENDENTS_RULE,
+  DESCENDANTS_RULE,
+  requireSelection,
+} from "../../contract/input/bulk-actions.js";
 import { SEARCH_LIMITS } from "../../contract/input/request-limits.js";
 import type { Command } from "../../gen/mesh/v1/command.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
@@ -16,12 +20,7 @@ import type { TaskReader } from "../../queue/redis/reader.js";
 import { decodeDeletePass, nextDeleteCursor } from "../../queue/redis/search/bulk-cursor.js";
 import type { IdPage } from "../../queue/redis/search/task-list.js";
 import type { RaftNode } from "../../raft/index.js";
-import {
-  type ChangeableTasks,
-  changeableBy,
-  requireSelection,
-  taskFilterOf,
-} from "../reads/task-filter.js";
+import { type ChangeableTasks, changeableBy, taskFilterOf } from "../reads/task-filter.js";
 import { toApiError } from "../reads/task-reads.js";
 import type { BulkEffect, SkipReason } from "../../contract/bulk-preview.js";
 import { definitionOf, type RunState } from "../../queue/redis/records/run-state.js";

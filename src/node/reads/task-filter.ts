@@ -1,5 +1,4 @@
 // Validates the task filter of a request and converts it for the Redis reader.
-import { EMPTY_FILTER_RULE } from "../../contract/input/bulk-actions.js";
 import { requireThat } from "../../contract/errors.js";
 import { requirePlausibleTime } from "../../contract/input/date-time.js";
 import { isName, isUlid, NAME_RULE } from "../../contract/input/identifiers.js";
@@ -9,7 +8,6 @@ import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import { WAIT_REASONS } from "../../contract/resources/task.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import {
-  type ChangeTasksRequest,
   TaskFilter as FilterMessage,
   TaskOrder,
   TaskAction,
@@ -151,12 +149,6 @@ export function changeableBy(action: TaskAction, requested: TaskFilter): Changea
     `matches no status that this action applies to: ${names}`,
   );
   return { ...filter, statuses: selected };
-}
-
-/** @throws QueueError "invalid_field" if a bulk action would change every task without `all` */
-export function requireSelection({ filter, all }: ChangeTasksRequest): void {
-  const isEmpty = filter === undefined || FilterMessage.encode(filter).finish().length === 0;
-  requireThat(all === true || !isEmpty, "filter", EMPTY_FILTER_RULE);
 }
 
 /**

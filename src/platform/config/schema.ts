@@ -348,21 +348,19 @@ export const configSchema = incompleteConfigSchema.superRefine((config, context)
     context.addIssue({ code: "custom", path: setting.split("."), message });
   const { tokensFile, meshTokenFile, jwt } = config.access;
   const hasTls = config.tls.folder !== undefined;
-  const exposed = exposedHosts(config);
-  if (exposed.length > 0 && !hasTls && !config.tls.insecure) {
+  for (const setting of hasTls || config.tls.insecure ? [] : exposedHosts(config)) {
     reject(
-      "tls.insecure",
-      `${exposed.join(", ")} would be exposed to the network without TLS: set tls.folder (create it ` +
-        'with "taskmesh certs init"), or enable this setting',
+      setting,
+      'is open to the network without TLS: set tls.folder (create it with "taskmesh certs init"), or tls.insecure',
     );
   }
   const isGatewayOpen = tokensFile === undefined && !requiresClientCertificate(config);
   const hasHttps = hasTls || config.gateway.certificate !== undefined;
   if (isGatewayOpen && hasHttps && !isLoopback(config.gateway.host) && !config.tls.insecure) {
     reject(
-      "tls.insecure",
-      `gateway.host ${config.gateway.host} would serve anyone, because TLS alone does not authenticate ` +
-        'callers: set access.tokensFile (create it with "taskmesh tokens add"), or enable this setting',
+      "gateway.host",
+      "would serve anyone, because TLS alone does not authenticate callers: set access.tokensFile and " +
+        'access.meshTokenFile (create them with "taskmesh tokens"), or tls.insecure',
     );
   }
   if (config.gateway.clients === "certified" && !hasTls)
@@ -417,7 +415,7 @@ function exposedHosts({ nodes, gateway, metrics }: Config): string[] {
     "metrics.host": metrics.enabled ? metrics.host : "localhost",
   };
   const exposed = Object.entries(hosts).filter(([, address]) => !isLoopback(address));
-  return exposed.map(([setting, address]) => `${setting} ${address}`);
+  return exposed.map(([setting]) => setting);
 }
 
 /** The configuration with all defaults applied. */

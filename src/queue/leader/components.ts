@@ -174,7 +174,10 @@ export function createRedisPipeline(
 export type RequestHandlers = Readonly<ReturnType<typeof createRequestHandlers>>;
 
 /** `typeRecorder` is undefined if types are not recorded in the log. */
-function createKnownTypes(parts: ResolvedLeaderParts, { proposer, workers }: Scheduler) {
+function createKnownTypes(
+  parts: ResolvedLeaderParts,
+  { proposer, workers, proposalTrigger }: Scheduler,
+) {
   const { settings, monotonicMs } = parts;
   const typeRecorder =
     parts.types &&
@@ -189,7 +192,12 @@ function createKnownTypes(parts: ResolvedLeaderParts, { proposer, workers }: Sch
     recorded: typeRecorder,
     acceptUnknown: settings.acceptUnknownTypes,
   });
-  return { types, typeRecorder, declarations: new TypeDeclarations(typeRecorder) };
+  const declarations = new TypeDeclarations({
+    recorded: typeRecorder,
+    workers,
+    onChange: () => proposalTrigger.request(),
+  });
+  return { types, typeRecorder, declarations };
 }
 
 export function createRequestHandlers(
@@ -220,6 +228,7 @@ export function createRequestHandlers(
     onAccepted: (request: SubmitTaskRequest): void => {
       if (typeRecorder?.recordSubmitted(request) === true)
         scheduler.workers.retireExamples((type) => type === request.type);
+      if (request.declaresQueue === true) declarations.claim(request);
     },
     quota,
     reserve,

@@ -6,7 +6,6 @@
 // 4. The Redis pipeline applies it to Redis, which reports the outcome (verdicts.ts).
 //
 // components.ts defines these four groups and shows what each component depends on.
-import { isDeepStrictEqual } from "node:util";
 import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import { notLeaderError } from "../../contract/errors.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
@@ -176,21 +175,11 @@ export class QueueLeader {
     this.#recordShutdown(worker);
     this.roster.track(worker);
     typeRecorder?.record(hello);
-    if (!isDeepStrictEqual(previous?.defaults, hello.defaults)) {
-      const hasLeft = previous !== undefined && declarations.detach(previous);
-      const affectsOthers = declarations.attach(hello) || hasLeft;
-      this.#divideQueues(affectsOthers ? this.workers.all() : [worker]);
-    }
+    declarations.attach(worker, previous);
     this.workers.retireExamples((type) => typeRecorder?.isExternal(type) === true);
     types.onWorkerAttached();
     proposalTrigger.request();
     return worker;
-  }
-
-  #divideQueues(workers: Iterable<AttachedWorker>): void {
-    for (const worker of workers)
-      worker.foreignQueues = this.#handlers.declarations.foreignQueuesOf(worker.hello);
-    this.#scheduler.proposalTrigger.request();
   }
 
   /**
@@ -234,8 +223,7 @@ export class QueueLeader {
     // Record the worker's types again, because they may have been evicted while it was connected.
     if (worker !== undefined) typeRecorder?.record(worker.hello);
     this.workers.detach(nodeId);
-    if (worker !== undefined && declarations.detach(worker.hello))
-      this.#divideQueues(this.workers.all());
+    if (worker !== undefined) declarations.detach(worker.hello);
     types.onWorkerDetached();
   }
 

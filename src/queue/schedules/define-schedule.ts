@@ -3,7 +3,6 @@ import { ulid } from "ulid";
 import { QueueError, requireThat } from "../../contract/errors.js";
 import { requirePlausibleTime } from "../../contract/input/date-time.js";
 import { SCHEDULE_LIMITS } from "../../contract/input/request-limits.js";
-import { defaultsOf } from "../../contract/input/type-defaults.js";
 import type { PutScheduleCommand } from "../../gen/mesh/v1/command.js";
 import { MisfirePolicy, type Schedule } from "../../gen/mesh/v1/schedule.js";
 import type { PutScheduleRequest } from "../../gen/mesh/v1/schedule_service.js";
@@ -12,13 +11,14 @@ import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { isPlaceholder } from "../../security/encryption/decrypt.js";
 import type { ScheduleRecord } from "../state/schedule-table.js";
 import { cronToStore, nextOccurrence, requireUnambiguousZone, TIME_ZONE_RULE } from "./cron.js";
+import { ownOptionsOf, type TaskDefaults } from "./schedule-options.js";
 import { isNativeZone } from "./time-zone.js";
 import { firstOccurrence, occurrenceAfter } from "./timing.js";
 
 const LATEST_MS = Date.UTC(10_000, 0) - 1;
 const TIMING_FIELDS = ["cron", "timezone", "everyMs", "startAtMs", "endAtMs"] as const;
 
-export interface TaskTemplates {
+export interface TaskTemplates extends TaskDefaults {
   /** A task with every default resolved. @throws QueueError "invalid_field", "unknown_type" */
   define(request: SubmitTaskRequest): Promise<TaskDefinition>;
   /** Whether every node keeps `Schedule.ownOptions`. */
@@ -123,6 +123,7 @@ function originOf(
 export async function defineTemplate(
   request: SubmitTaskRequest | undefined,
   templates: TaskTemplates,
+  stored?: Schedule,
 ): Promise<Template> {
   if (request === undefined) {
     throw new QueueError("invalid_field", "task is required", { field: "task" });
@@ -155,11 +156,11 @@ export async function defineTemplate(
   );
   try {
     const definition = await templates.define({ ...request, id: ulid() });
-    // Metadata may be encrypted, and the scope of a key must not change between occurrences.
-    const own = defaultsOf({ ...request, metadata: {}, uniqueKey: "" });
     return {
       task: { ...definition, id: "", createdAtMs: 0, runAtMs: 0 },
-      ownOptions: templates.bindsDefaultsLate ? own : undefined,
+      ownOptions: templates.bindsDefaultsLate
+        ? ownOptionsOf(request, definition, stored, templates)
+        : undefined,
     };
   } catch (error) {
     if (!(error instanceof QueueError) || error.field === undefined) throw error;

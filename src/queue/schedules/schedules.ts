@@ -24,6 +24,7 @@ import { definePut, defineTemplate, type TaskTemplates } from "./define-schedule
 import { validateSyncRequest, defineSync, staleNames } from "./define-sync.js";
 import { type Fire, ScheduleClock } from "./schedule-clock.js";
 import { MAX_SCHEDULES, type ScheduleTable } from "../state/schedule-table.js";
+import { currentTaskOf } from "./schedule-options.js";
 import { MISFIRE_GRACE_MS, occurrenceAfter, remainingOf, timingOf } from "./timing.js";
 import type { OperationLog, OperationOutcome } from "../state/operation-table.js";
 
@@ -44,7 +45,6 @@ export interface ScheduleProposer {
 }
 
 export interface ScheduleSubmissions extends TaskTemplates {
-  currentTaskOf(schedule: Schedule): TaskDefinition | undefined;
   submitDefined(definition: TaskDefinition): Promise<SubmitTaskResult>;
 }
 
@@ -71,7 +71,7 @@ export class Schedules {
     const { table, now, proposer, templates, traceOf } = parts;
     this.#clock = new ScheduleClock({
       ...{ table, now },
-      taskOf: (schedule) => templates.currentTaskOf(schedule),
+      taskOf: (schedule) => currentTaskOf(schedule, templates),
       fire: (fires) =>
         proposer.fire(fires.map((fire) => ({ ...fire, task: withTrace(fire.task, traceOf) }))),
       waitingFires: () => proposer.waitingFires,
@@ -95,7 +95,7 @@ export class Schedules {
     requireName(name);
     const { table, operations, templates, now } = this.#parts;
     const outcome = await this.#runOrReject(operation, async () => {
-      const template = await defineTemplate(request.task, templates);
+      const template = await defineTemplate(request.task, templates, table.get(name)?.schedule);
       // The command is built after earlier changes have finished, so that it reflects them.
       return () =>
         this.#serialize([name], () =>
@@ -153,7 +153,7 @@ export class Schedules {
       throw new QueueError("key_reused", message);
     }
     const schedule = table.get(name)?.schedule;
-    const template = schedule && templates.currentTaskOf(schedule);
+    const template = schedule && currentTaskOf(schedule, templates);
     if (template === undefined) throw notFound(name);
     const nowMs = now();
     const digest = createHash("sha256").update(`${name} ${operation?.id}`).digest("base64url");
@@ -237,7 +237,7 @@ export class Schedules {
     const finished = schedule.paused
       ? remainingOf(record) === 0 || (schedule.endAtMs ?? Infinity) < nowMs
       : nextAtMs === undefined;
-    const task = this.#parts.templates.currentTaskOf(schedule);
+    const task = currentTaskOf(schedule, this.#parts.templates);
     return { ...state, schedule: { ...schedule, task }, nextAtMs, finished };
   }
 

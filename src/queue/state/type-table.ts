@@ -42,7 +42,7 @@ export class TypeTable {
     // Built-in names are never evicted, or the built-in handler would take over an application's tasks of
     // that type.
     const evicted =
-      this.#oldest((one) => one.transient === true && one.name !== name) ??
+      this.#oldest((one) => one.perQueue === true && one.name !== name) ??
       this.#oldest((one) => !BUILTIN_TYPE_NAMES.includes(one.name));
     if (evicted !== undefined) this.#byName.delete(evicted);
   }

@@ -18,7 +18,7 @@ const REMEDIES = {
   too_many_items: "",
   /** A proxy in front of the nodes rejected the request. */
   body_too_large: "",
-  key_reused: "use another key",
+  key_reused: "",
   unauthenticated: "connect with a valid token or certificate",
   forbidden: "",
   rate_limited: "make fewer calls, or ask the operator to raise the limit",

@@ -17,7 +17,9 @@ import type {
   Retention,
   SubmitOptions,
   TaskType,
+  TaskTypes,
 } from "../../contract/task-types/index.js";
+import { isDefined } from "../../contract/task-types/define-tasks.js";
 import { invalidField } from "./client-errors.js";
 import {
   DURATION,
@@ -92,14 +94,14 @@ const BACKOFF_RULES: Rules<Backoff> = {
 
 /**
  * Builds the wire request for one submission, without an ID.
- * @param isDefined whether the application defines the type, which the mesh then never rejects as unknown
+ * @param types the application's definitions. The mesh never rejects one of them as unknown
  * @throws RefusedError "invalid_field"
  */
 export function submissionOf(
   type: string,
   data: string,
   rawOptions: SubmitOptions,
-  isDefined = false,
+  types?: TaskTypes,
 ): SubmitTaskRequest {
   requireString("type", type);
   const options = withoutNulls(rawOptions);
@@ -126,7 +128,10 @@ export function submissionOf(
     traceparent: carrier.traceparent,
     tracestate: options.tracestate ?? carrier.tracestate,
   });
-  if (isDefined) request.acceptsUnknownType = true;
+  if (isDefined(types, type)) {
+    request.acceptsUnknownType = true;
+    if (request.queue === types?.[type]?.defaults?.queue) request.declaresQueue = true;
+  }
   return request;
 }
 

@@ -59,7 +59,7 @@ export async function previewTasks(
 ): Promise<BulkPreview> {
   requireSelection(selection);
   validateOptions({ descendants: FLAG, dependents: FLAG, ...CALL_RULES }, options);
-  const { ids, all, ...filter } = selection;
+  const { ids, all: _all, ...filter } = selection;
   validateOptions({ ids: STRINGS }, { ids });
   const { descendants, dependents, ...call } = options;
   const request = { action, filter, descendants, dependents };

@@ -29,7 +29,7 @@ import type {
   TaskTypes,
 } from "../../contract/task-types/index.js";
 import { selectsNothing } from "../../contract/input/bulk-actions.js";
-import { isDefined, withDefaults } from "../../contract/task-types/define-tasks.js";
+import { withDefaults } from "../../contract/task-types/define-tasks.js";
 import { waitForFinish, TaskHandle } from "./task-handle.js";
 import {
   atomicItemError,
@@ -427,7 +427,8 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   ): Promise<{ readonly created: boolean }> {
     requireString("id", id);
     requireString("name", name);
-    validateOptions({ name: KEY, eventId: KEY }, { name, eventId });
+    validateOptions({ name: KEY }, { name });
+    validateOptions({ eventId: KEY, ...CALL_RULES }, { eventId, ...call });
     const request = { id, name, eventId, value: jsonOf(value, "value") };
     const { created } = await this.#request("sendEvent", request, call);
     return { created };
@@ -557,7 +558,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 
   #submissionOf({ type, options }: OutgoingTask, data: string): SubmitTaskRequest {
-    return submissionOf(type, data, options, isDefined(this.#types, type));
+    return submissionOf(type, data, options, this.#types);
   }
 
   /** The batch is sent once every task has passed the middleware. */

@@ -87,10 +87,15 @@ const REMOVABLE: Rule = [
   (value) => isObject(value) && !isArray(value),
   "must be an object, or null to remove it",
 ];
+/** On the wire, 0 means unlimited. */
+const POSITIVE: Rule = [
+  (value) => isUint32(value) && value !== 0,
+  "must be a whole number of at least 1, or null for no limit",
+];
 const LIMIT_RULES: Rules<QueueLimits> = {
-  concurrency: UINT32,
+  concurrency: POSITIVE,
   rate: [hasAll("count", "perMs"), "must be an object with count and perMs"],
-  weight: UINT32,
+  weight: POSITIVE,
   perKey: REMOVABLE,
   retention: REMOVABLE,
   workerWaitMs: UINT32,
@@ -102,11 +107,7 @@ const RETENTION_RULES: Rules<QueueRetention> = {
   deadCount: UINT32,
 };
 const PER_KEY_RULES: Rules<PerKeyLimits> = {
-  // On the wire, 0 means unlimited.
-  concurrency: [
-    (value) => isUint32(value) && value !== 0,
-    "must be a whole number of at least 1, or null for no limit",
-  ],
+  concurrency: POSITIVE,
   rate: LIMIT_RULES.rate,
   ordered: FLAG,
 };

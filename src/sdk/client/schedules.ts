@@ -4,7 +4,7 @@ import { MisfirePolicy, type ScheduleState } from "../../gen/mesh/v1/schedule.js
 import type { PutScheduleRequest } from "../../gen/mesh/v1/schedule_service.js";
 import { SCHEDULE } from "../../contract/resources/schedule.js";
 import type { DataOf, TaskOptions, TaskTypes } from "../../contract/task-types/index.js";
-import { isDefined, withDefaults } from "../../contract/task-types/define-tasks.js";
+import { withDefaults } from "../../contract/task-types/define-tasks.js";
 import { TaskHandle } from "./task-handle.js";
 import { PAGE_ITEMS } from "./fixed-limits.js";
 import { CALL_RULES, type CallOptions } from "./open-calls.js";
@@ -274,7 +274,7 @@ export class Schedules<Types extends TaskTypes> {
         type,
         text,
         { ...withDefaults(this.#types?.[type], taskOptions), traceparent: "" },
-        isDefined(this.#types, type),
+        this.#types,
       ),
       paused: paused ?? false,
       resume: paused === false || undefined,

@@ -85,10 +85,7 @@ export const CASES: Cases = {
     const options = { uniqueKey: sdk.type, delayMs: HOUR_MS };
     const first = await sdk.submit([], options);
     const elsewhere = { ...options, queue: "elsewhere" };
-    expect(await sdk.call("differs", [["value", 1]], { ...elsewhere, keyScope: "mesh" })).toEqual([
-      "queue",
-      "data",
-    ]);
+    expect(await sdk.call("differs", [["value", 1]], elsewhere)).toEqual(["queue", "data"]);
     const second = await sdk.submit([], { ...elsewhere, keyScope: "queue" });
     expect(second).not.toBe(first);
     expect(await sdk.call("find", { uniqueKey: sdk.type })).toMatchObject({
@@ -279,7 +276,7 @@ export const CASES: Cases = {
     expect(await sdk.call("trace", id)).toEqual(["run", "run", "run"]);
   },
 
-  async "a waiting task frees its slot, and the first early event wins"(sdk) {
+  async "a waiting task frees its slot, and keeps an early event"(sdk) {
     const id = await sdk.submit([
       ["event", "go"],
       ["event", "early"],
@@ -287,7 +284,10 @@ export const CASES: Cases = {
     expect(await sdk.waitUntilAwaiting(id, "go")).toMatchObject({ status: "scheduled" });
     await sdk.result(await sdk.submit([]));
     await sdk.call("sendEvent", id, "early", VALUES);
-    await sdk.call("sendEvent", id, "early", "second");
+    await sdk.call("sendEvent", id, "early", VALUES);
+    await expect(sdk.call("sendEvent", id, "early", "second")).rejects.toMatchObject({
+      code: "key_reused",
+    });
     await sdk.call("sendEvent", id, "go", null);
     expect(await sdk.result(id)).toEqual([null, VALUES]);
     await expect(sdk.call("sendEvent", id, "new", 1)).rejects.toMatchObject({

@@ -147,10 +147,9 @@ test.each([
   [{ action: "retry", filter: { status: "running" } }, "status"],
   [{ action: "retry", filter: { colour: "red" } }, "filter.colour"],
   [{ action: "retry", filter: {}, limit: 1_001 }, "limit"],
-  [{ action: "retry", ids: [] }, "ids"],
-  [{ action: "retry", filter: {}, descendants: true }, "descendants"],
-  [{ action: "cancel", filter: {}, dependents: true }, "dependents"],
-  [{ action: "retry", filter: {}, cursor: "x" }, "cursor"],
+  [{ action: "retry", all: true, descendants: true }, "descendants"],
+  [{ action: "cancel", all: true, dependents: true }, "dependents"],
+  [{ action: "retry", all: true, cursor: "x" }, "cursor"],
 ])("%j is rejected and names %s", async (body, field) => {
   const response = await mesh.http.call<ProblemView>("POST", "/tasks/actions", body);
 

@@ -17,7 +17,7 @@ async function restartWithLimits(queues: Config["queues"]): Promise<unknown> {
   await mesh.stopNode("n1");
   await mesh.startNode("n1", { queues });
   await mesh.ready(1);
-  await mesh.http.expectOk("PUT", "/queues/other", {});
+  await mesh.http.expectOk("PUT", "/queues/other", { weight: null });
   const { concurrency, rate, weight } = await mesh.http.expectOk<Config["queues"][string]>(
     "GET",
     "/queues/mail",
@@ -33,7 +33,7 @@ test("configured limits apply when they change, and runtime limits hold until th
     weight: 2,
   });
 
-  await mesh.http.expectOk("PUT", "/queues/mail", { concurrency: 9 });
+  await mesh.http.expectOk("PUT", "/queues/mail", { concurrency: 9, rate: null, weight: null });
   const runtimeLimits = { concurrency: 9, rate: null, weight: 1 };
   expect(await restartWithLimits({ mail: { concurrency: 3, rate, weight: 2 } })).toEqual(
     runtimeLimits,

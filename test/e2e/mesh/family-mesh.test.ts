@@ -353,7 +353,7 @@ test.each([
   "%s waits for the task that owns its child's unique key in the queue %s",
   async (type, queue) => {
     const uniqueKey = `held in ${queue}`;
-    const keyOwner = await mesh.http.submit({ ...DELAYED_TASK, queue, uniqueKey });
+    const keyOwner = await mesh.http.submit({ ...DELAYED_TASK, type: "photo", queue, uniqueKey });
     const { id } = await mesh.http.submit({ type, queue: "mail", data: uniqueKey });
     const parent = await waitFor("the parent waits or has finished", async () => {
       const task = await readTask(id);
@@ -369,7 +369,7 @@ test.each([
 );
 
 test("a wait fails if the token may not see the task that owns a child's unique key", async () => {
-  const keyOwner = await mesh.http.submit({ ...DELAYED_TASK, uniqueKey: "hidden" });
+  const keyOwner = await mesh.http.submit({ ...DELAYED_TASK, type: "photo", uniqueKey: "hidden" });
   const { id } = await mailHttp.submit({ type: "shareScoped", queue: "mail", data: "hidden" });
 
   const parent = await mailHttp.waitUntilFinished(id);

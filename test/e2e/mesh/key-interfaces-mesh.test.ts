@@ -73,6 +73,10 @@ test("every interface keeps the limits that a change omits", async () => {
     rate: null,
     weight: 4,
   });
+  await expect(client.queues.limit("partial", { concurrency: 0 })).rejects.toThrow("at least 1");
+  expect((await runCli("queue set partial --weight 2 --weight 3")).stderr).toContain(
+    "more than once",
+  );
   await expect(client.queues.limit("partial", {})).rejects.toThrow("remove one with null");
   await expect(putQueue("partial", {})).rejects.toThrow("remove one with null");
 });

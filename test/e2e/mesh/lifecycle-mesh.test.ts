@@ -91,7 +91,7 @@ describe("a deadline", () => {
 
 describe("a unique key", () => {
   test("is held until the task finishes, and duplicates return the first task with 200", async () => {
-    const key = { uniqueKey: "report" };
+    const key = { uniqueKey: "report", keyScope: "mesh" };
     const first = await startLongTask(key);
 
     const [second, third] = [await post(key), await post({ ...key, queue: "other" })];
@@ -113,7 +113,7 @@ describe("a unique key", () => {
     const batch = await mesh.http.expectOk<BatchView>(
       "POST",
       "/tasks/batch",
-      [1, 2, 3].map(() => ({ type: "note", queue: "at-once", uniqueKey: "at once" })),
+      [1, 2, 3].map(() => ({ type: "hold", queue: "at-once", uniqueKey: "at once" })),
     );
 
     const ids = new Set(responses.map(({ task }) => task?.id));
@@ -144,7 +144,7 @@ describe("a unique key", () => {
   });
 
   test("blocks a retry while another task holds it", async () => {
-    const key = { uniqueKey: "again" };
+    const key = { uniqueKey: "again", keyScope: "mesh" };
     const first = await startLongTask(key);
     await cancel(first.id);
     const second = await startLongTask(key);

@@ -181,7 +181,7 @@ describe("named queues", { timeout: 120_000 }, () => {
       weight: 1,
       counts: { ...zeroCounts, scheduled: 2, completed: 3, dead: 1 },
     });
-    await putQueue("listed-a", {});
+    await putQueue("listed-a", { weight: null });
     expect(await getQueue("listed-a")).toMatchObject({ weight: 1 });
   });
 
@@ -197,7 +197,7 @@ describe("named queues", { timeout: 120_000 }, () => {
   });
 
   test("require a valid name", async () => {
-    const { status, body } = await putQueue("a%20b", {});
+    const { status, body } = await putQueue("a%20b", { weight: 2 });
 
     expect([status, body.field]).toEqual([422, "name"]);
   });
@@ -211,7 +211,6 @@ test("concurrent updates each change one limit and keep the others", async () =>
 
   await Promise.all(
     [
-      {},
       { concurrency: null },
       { workerWaitMs: 600_000 },
       { perKey: { concurrency: 4 } },
@@ -227,7 +226,7 @@ test("concurrent updates each change one limit and keep the others", async () =>
     perKey: { concurrency: 4, rate, ordered: false },
     retention: { completedMs: null, deadMs: 0, deadCount: 7 },
   });
-  await putQueue("updated", {});
+  await putQueue("updated", { rate: null });
   expect(await getQueue("updated")).toMatchObject({ rate: null, workerWaitMs: 600_000 });
   await update({ workerWaitMs: null });
   expect(await getQueue("updated")).not.toHaveProperty("workerWaitMs");

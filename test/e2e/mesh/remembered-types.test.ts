@@ -85,16 +85,26 @@ test("a worker's defaults apply to every submitter, also after it has stopped an
 });
 
 test("a schedule follows the defaults of each deploy, except for its own options", async () => {
-  const before = await declare("bill", { maxAttempts: 5, priority: 1 });
+  const before = await declare("bill", { queue: "pay", maxAttempts: 5, priority: 1 });
   await mesh.http.expectOk("PUT", "/schedules/bill", {
     everyMs: 1_000,
     task: { type: "bill", priority: 9 },
   });
   onTestFinished(() => mesh.http.expectOk("DELETE", "/schedules/bill"));
 
-  await declare("bill", { maxAttempts: 1, priority: 2 });
+  await mesh.http.expectOk(
+    "PUT",
+    "/schedules/bill",
+    await mesh.http.expectOk("GET", "/schedules/bill"),
+  );
 
-  const expected = { maxAttempts: 1, priority: 9 };
+  await declare(
+    "bill",
+    { queue: "billing", maxAttempts: 1, priority: 2 },
+    { nodes: mesh.addressOf("n1"), queues: ["pay", "billing"] },
+  );
+
+  const expected = { queue: "billing", maxAttempts: 1, priority: 9 };
   await expect
     .poll(() => mesh.http.expectOk("GET", "/tasks?type=bill&limit=1"), POLL_OPTIONS)
     .toMatchObject({ tasks: [{ ...expected, schedule: "bill" }] });
@@ -112,6 +122,9 @@ test("two applications that declare one type in different queues each run their 
     body: { field: "queue" },
   });
   await shop.stop();
+  expect(await mesh.http.call("POST", "/tasks", { type: "cleanup" })).toMatchObject({
+    status: 422,
+  });
 
   const waiting = await mesh.http.submit({ type: "cleanup", queue: "shop" });
 
@@ -125,6 +138,35 @@ test("two applications that declare one type in different queues each run their 
   expect(await mesh.http.waitUntilFinished(waiting.id)).toMatchObject({
     result: "by the worker of shop",
   });
+});
+
+test("a client's definition reserves its queue before its first worker starts", async () => {
+  await declare("tidy", { queue: "first", maxAttempts: 9 });
+  const client = await connect({
+    nodes: mesh.addressOf("n2"),
+    tasks: defineTasks({ tidy: task({ queue: "second" }) }),
+  });
+  onTestFinished(() => client.close());
+
+  const own = await client.submit("tidy", null);
+
+  expect(await runTask("tidy", "first")).toBe("by the worker of first");
+  await declare("tidy", { queue: "second" });
+  expect(await own.result()).toBe("by the worker of second");
+  expect(await client.get(own.id)).toMatchObject({ maxAttempts: 3 });
+});
+
+test("a worker that declares no queue serves that of a client's definition", async () => {
+  await declare("resize", { maxAttempts: 9 });
+  const client = await connect({
+    nodes: mesh.addressOf("n2"),
+    tasks: defineTasks({ resize: task({ queue: "images" }) }),
+  });
+  onTestFinished(() => client.close());
+
+  const { id } = await client.submit("resize", null);
+
+  expect(await client.wait(id)).toMatchObject({ status: "completed", maxAttempts: 9 });
 });
 
 test("a deploy that gives a type a queue also runs the tasks in the default one", async () => {

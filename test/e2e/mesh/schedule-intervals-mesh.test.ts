@@ -167,7 +167,7 @@ describe("an edit", () => {
     expect(await getSchedule("full")).toEqual(stored);
   });
 
-  test("by an older client keeps the fields that it does not know", async () => {
+  test("over gRPC keeps the timing that it omits", async () => {
     await putSchedule("old", fullDefinition);
     const template = { ...SubmitTaskRequest.decode(Buffer.alloc(0)), type: "process", data: "1" };
     const request = { ...PutScheduleRequest.decode(Buffer.alloc(0)), name: "old", task: template };
@@ -182,7 +182,7 @@ describe("an edit", () => {
 
     expect(await getSchedule("old")).toMatchObject({
       ...fullDefinition,
-      task: { data: 1, ...options },
+      task: { data: 1 },
     });
     expect(await putSchedule("old", yearly)).toMatchObject({
       ...LIMITS,

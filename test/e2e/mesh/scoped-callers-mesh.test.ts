@@ -121,7 +121,7 @@ describe("a token scoped to the mail queue", () => {
       ).toMatchObject({ count: 0 });
       expect(await mailHttp.expectOk("POST", "/tasks/actions", action)).toMatchObject({ ids: [] });
     }
-    const count = { action: "cancel", filter: {}, dryRun: true };
+    const count = { action: "cancel", all: true, dryRun: true };
     expect(await mailHttp.expectOk("POST", "/tasks/actions", count)).toMatchObject({ count: 1 });
   });
 

@@ -197,7 +197,9 @@ test("a waiting task frees its slot, and resumes with its steps after Redis is w
   expect(await complete(second)).toMatchObject({
     history: [{ outcome: "suspended" }, { outcome: "completed" }],
   });
-  expect(await webhook.expectOk("POST", `${url}/events/ok`, ["again"])).toEqual({ created: false });
+  expect(await webhook.expectOk("POST", `${url}/events/ok`, ["secret yes"])).toEqual({
+    created: false,
+  });
   expect((await webhook.call("POST", `${url}/events/other`)).status).toBe(409);
 
   expect(await webhook.expectOk("GET", `${url}/steps`)).toMatchObject({

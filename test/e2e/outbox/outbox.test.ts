@@ -346,21 +346,21 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
 
   describe("createOutbox", () => {
     const tasks = defineTasks({
-      process: task({ data: z.object({ text: z.string() }), queue: "helpers" }),
+      greet: task({ data: z.object({ text: z.string() }), queue: "helpers" }),
     });
     const outbox = createOutbox({ tasks });
     const data = { text: "'); -- $1 \\ \0 é" };
 
     test("writes on the transaction of a pg client", async () => {
       const transaction = await begin();
-      await outbox.submit(transaction, "process", data);
+      await outbox.submit(transaction, "greet", data);
       await transaction.query("ROLLBACK AND CHAIN");
       const runAt = new Date("2030-01-31T12:00:00Z");
       const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
-      const id = await outbox.submit(transaction, "process", data, { runAt, traceparent });
+      const id = await outbox.submit(transaction, "greet", data, { runAt, traceparent });
       const more = await outbox.submitMany(transaction, [
-        { type: "process", data, after: [id] },
-        { type: "process", data, priority: 1 },
+        { type: "greet", data, after: [id] },
+        { type: "greet", data, priority: 1 },
       ]);
       await transaction.query("COMMIT");
 
@@ -379,7 +379,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
         "defined",
         1,
       );
-      const typo = await outbox.submit(pool, "constructor" as "process", data);
+      const typo = await outbox.submit(pool, "constructor" as "greet", data);
       await startTestRelay();
 
       await expect.poll(storedRows).toMatchObject([{ id: typo, status: "waiting" }]);
@@ -391,11 +391,11 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     test("writes on a Drizzle transaction", async () => {
       const db = drizzle(pool);
       const failed = db.transaction(async (tx) => {
-        await outbox.submit(fromDrizzle(tx, sql), "process", data);
+        await outbox.submit(fromDrizzle(tx, sql), "greet", data);
         tx.rollback();
       });
       await expect(failed).rejects.toThrow("Rollback");
-      const id = await db.transaction((tx) => outbox.submit(fromDrizzle(tx, sql), "process", data));
+      const id = await db.transaction((tx) => outbox.submit(fromDrizzle(tx, sql), "greet", data));
 
       expect(await storedRows()).toMatchObject([{ id }]);
       await startTestRelay();
@@ -403,16 +403,16 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     });
 
     test.for([
-      ["data.text", () => outbox.submit(pool, "process", { text: 1 as never })],
-      ["delayMs", () => outbox.submit(pool, "process", data, { delayMs: -1 })],
-      ["priority", () => outbox.submit(pool, "process", data, { priority: 99 })],
-      ["queue", () => outbox.submit(pool, "process", data, { queue: "a b" })],
-      ["uniqueKey", () => outbox.submit(pool, "process", data, { uniqueKey: "\0" })],
-      ["metadata.a", () => outbox.submit(pool, "process", data, { metadata: { a: "\0" } })],
-      ["traceparent", () => outbox.submit(pool, "process", data, { traceparent: "\0" })],
-      ["tracestate", () => outbox.submit(pool, "process", data, { tracestate: "\ud800" })],
-      ["data", () => outbox.submit(pool, "process", { text: "x".repeat(9_000_000) })],
-      ["transaction", () => outbox.submit({} as never, "process", data)],
+      ["data.text", () => outbox.submit(pool, "greet", { text: 1 as never })],
+      ["delayMs", () => outbox.submit(pool, "greet", data, { delayMs: -1 })],
+      ["priority", () => outbox.submit(pool, "greet", data, { priority: 99 })],
+      ["queue", () => outbox.submit(pool, "greet", data, { queue: "a b" })],
+      ["uniqueKey", () => outbox.submit(pool, "greet", data, { uniqueKey: "\0" })],
+      ["metadata.a", () => outbox.submit(pool, "greet", data, { metadata: { a: "\0" } })],
+      ["traceparent", () => outbox.submit(pool, "greet", data, { traceparent: "\0" })],
+      ["tracestate", () => outbox.submit(pool, "greet", data, { tracestate: "\ud800" })],
+      ["data", () => outbox.submit(pool, "greet", { text: "x".repeat(9_000_000) })],
+      ["transaction", () => outbox.submit({} as never, "greet", data)],
       ["tasks", () => outbox.submitMany(pool, [null as never])],
       ["pollMs", () => startTestRelay({ pollMs: 0 })],
       ["databaseUrl", () => startTestRelay({ databaseUrl: undefined })],

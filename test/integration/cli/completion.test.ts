@@ -57,7 +57,7 @@ describe("completion candidates", () => {
   });
 
   test.each(commands)("include all options of %s", async (words, command) => {
-    const options = command.options.map(({ long }) => long);
+    const options = command.options.filter(({ hidden }) => !hidden).map(({ long }) => long);
 
     expect(await valuesFor(...words.split(" "), "--")).toEqual(expect.arrayContaining(options));
   });

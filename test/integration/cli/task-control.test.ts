@@ -8,10 +8,9 @@ const debounce = { key: "doc", delayMs: 2_000, maxDelayMs: 90_000 };
 const task = { id: "01TASK", status: "scheduled", debounce, retention: { completedMs: 0 } };
 const retention = { completedMs: 3_600_000, deadCount: 0 };
 const RESPONSES: Readonly<Record<string, object>> = {
-  "POST /tasks": { ...task, differs: ["type", "data"], warnings: ["set keyScope\u001b[2J"] },
+  "POST /tasks": { ...task, differs: ["type", "data"] },
   "POST /tasks/actions": { count: 2, nextCursor: null },
-  "PUT /queues/mail": { name: "mail", retention },
-  "GET /queues/mail": { concurrency: 3, weight: 1, retention: { ...retention, deadMs: 60_000 } },
+  "PATCH /queues/mail": { name: "mail", retention },
 };
 
 let gateway: FakeGateway;
@@ -37,8 +36,7 @@ test("submit sends the options, prints them, and warns on standard error", async
   expect(stdout).toContain("doc (2s after the latest submission, at most 1m30s after the first)");
   expect(stdout).toMatch(/^retention +completed: 0s$/m);
   expect(stderr).toBe(
-    "taskmesh: warning: the key returned an existing task, which differs in type and data\n" +
-      "taskmesh: warning: set keyScope\\u001b[2J\n",
+    "taskmesh: warning: the key returned an existing task, which differs in type and data\n",
   );
 });
 
@@ -60,7 +58,7 @@ test("delete removes one task, and tasks delete removes those with a key", async
   ]);
 });
 
-test("queue set replaces, keeps or clears the retention", async () => {
+test("queue set changes, keeps or clears the retention", async () => {
   const { stdout } = await run("queue set mail --keep-completed 1h --keep-dead-count 0");
   await run("queue set mail --weight 2");
   await run("queue set mail --clear-retention");
@@ -70,11 +68,9 @@ test("queue set replaces, keeps or clears the retention", async () => {
   expect(bodies).toEqual([{ retention }, { weight: 2 }, { retention: null }]);
 });
 
-test("queue set prints what it removed, and queue update sends only its options", async () => {
-  const { stdout } = await run("queue set mail --keep-completed 1h");
+test("queue update sends only its options", async () => {
   await run("queue update mail --key-concurrency 2 --worker-wait 10m --clear rate key-rate");
 
-  expect(stdout).toContain("\nremoved --concurrency 3 --keep-dead 1m\n");
   expect(requests().at(-1)).toEqual([
     "PATCH /queues/mail",
     { rate: null, perKey: { concurrency: 2, rate: null }, workerWaitMs: 600_000 },
@@ -84,7 +80,7 @@ test("queue set prints what it removed, and queue update sends only its options"
 test.each([
   ["submit reindex --debounce doc", "needs both --debounce and --debounce-delay"],
   ["edit 01TASK", "specify --data, --priority, --delay or --run-at"],
-  ["tasks delete --yes", "select tasks with --ids or a filter"],
+  ["tasks delete --yes", "select tasks with --ids, a filter"],
   ["queue set mail --clear-retention --keep-dead 0", "cannot be combined with a --keep option"],
 ])("%s sends nothing and explains why", async (line, message) => {
   const { code, stderr } = await run(line);

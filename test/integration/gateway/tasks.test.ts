@@ -82,7 +82,7 @@ describe("POST /tasks", () => {
       priority: 8,
       runAtMs: Date.parse("2029-12-31T23:00:00Z"),
       maxAttempts: 7,
-      backoff: { type: BackoffType.FIXED, delayMs: 90_000, maxMs: 90_000, jitter: 0.2 },
+      backoff: { type: BackoffType.FIXED, delayMs: 90_000, maxMs: 3_600_000, jitter: 0.2 },
       timeoutMs: 1_000,
       requires: ["gpu"],
       idempotencyKey: "k",
@@ -122,10 +122,7 @@ describe("POST /tasks", () => {
       const second = await post({ ...retried, idempotencyKey: "same" });
 
       expect(second.statusCode).toBe(200);
-      const warnings = differs?.includes("type")
-        ? [expect.stringContaining("keyScope")]
-        : undefined;
-      expect(second.json()).toEqual({ ...first.json<object>(), differs, warnings });
+      expect(second.json()).toEqual({ ...first.json<object>(), differs });
     },
   );
 

@@ -12,7 +12,7 @@ test.each([
   ["did you mean queues?", () => resolve({ queue: "mail" })],
   ["did you mean types?", () => lanesOf({ type: {} } as object, ["a"], [])],
   ["queues is empty", () => resolve({ queues: [] })],
-  ["in task()", () => defineTasks({ a: { maxAttempts: 1 } as object })],
+  ["in task()", () => defineTasks({ a: { attempts: 1 } as never })],
   ["tasks.a: maxAttempts must be", () => resolve({ tasks: { a: task({ maxAttempts: -1 }) } })],
 ])("rejects with: %s", (message, call) => {
   expect(call).toThrow(message);

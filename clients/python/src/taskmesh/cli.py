@@ -42,7 +42,9 @@ def worker_of(app: App, options: argparse.Namespace) -> Worker:
     return Worker(
         app,
         concurrency=options.concurrency,
-        queues=None if options.queues is None else options.queues.replace(",", " ").split(),
+        queues=None
+        if options.queues is None
+        else [one.strip() for one in options.queues.split(",")],
         name=options.name,
         stop_grace=options.stop_grace,
         lease=options.lease,

@@ -1,6 +1,7 @@
 // Scoping rules for mesh.v1.TaskService.
 import { QueueError } from "../../../contract/errors.js";
 import { itemError, positionIn } from "../../../contract/input/atomic-batch.js";
+import { requireSelection } from "../../../contract/input/bulk-actions.js";
 import { SUBMISSION_LIMITS } from "../../../contract/input/request-limits.js";
 import { type RelatedResult, TaskRelation } from "../../../gen/mesh/v1/task_family.js";
 import { removedTaskResult } from "../../../queue/redis/family-reader.js";
@@ -20,7 +21,6 @@ import type {
 } from "../../../gen/mesh/v1/task_service.js";
 import { problemFrom } from "../../../rpc/transport/status.js";
 import { createTaskIdGenerator } from "../../../rpc/transport/task-ids.js";
-import { requireSelection } from "../../reads/task-filter.js";
 import { changeDeadLetters } from "../dead-letters.js";
 import type { CallOperation, ScopeRules, ScopedCaller } from "./caller.js";
 

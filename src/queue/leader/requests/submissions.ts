@@ -9,8 +9,6 @@ import {
   type SubmitTaskResult,
   type SubmitTasksRequest,
 } from "../../../gen/mesh/v1/task_service.js";
-import type { Schedule } from "../../../gen/mesh/v1/schedule.js";
-import { requestOf } from "../../../contract/input/type-defaults.js";
 import type { Writer } from "../../../gen/mesh/v1/writer.js";
 import { attemptFinishedError, expiredError, QueueError } from "../../../contract/errors.js";
 import { approximateTaskBytes, ITEM_CREDIT_BYTES } from "../../../contract/input/request-limits.js";
@@ -338,36 +336,10 @@ export class Submissions {
     return this.#parts.version() >= VERSION_9;
   }
 
-  /** A schedule's task, with the current defaults for the options that the schedule does not set. */
-  currentTaskOf({ task, ownOptions }: Schedule): TaskDefinition | undefined {
-    if (task === undefined || ownOptions === undefined) return task;
+  /** Like `define`, for a type that is known. @throws QueueError "invalid_field" */
+  applyDefaults(request: SubmitTaskRequest): TaskDefinition {
     const { defaults, declarations } = this.#parts;
-    const request = declarations.withDefaults({
-      ...requestOf(ownOptions),
-      type: task.type,
-      queue: task.queue,
-    });
-    const {
-      priority,
-      maxAttempts,
-      backoff,
-      timeoutMs,
-      requires,
-      deadlineMs,
-      concurrencyKey,
-      retention,
-    } = defineTask(request, ulid(), 0, defaults);
-    return {
-      ...task,
-      priority,
-      maxAttempts,
-      backoff,
-      timeoutMs,
-      requires,
-      deadlineMs,
-      concurrencyKey,
-      retention,
-    };
+    return defineTask(declarations.withDefaults(request), ulid(), 0, defaults);
   }
 
   staleFenceError(parent: string, fence: number): QueueError | undefined {

@@ -3,71 +3,82 @@
 import { isDeepStrictEqual } from "node:util";
 import { QueueError } from "../../../contract/errors.js";
 import { DEFAULT_QUEUE } from "../../../contract/input/identifiers.js";
-import type { TypeDefaults } from "../../../gen/mesh/v1/task.js";
+import { TypeDefaults } from "../../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../../gen/mesh/v1/task_service.js";
 import type { WorkerHello } from "../../../gen/mesh/v1/worker_service.js";
+import type { AttachedWorker } from "../scheduler/worker-directory.js";
 import type { TypeRecorder } from "./type-recorder.js";
 
 /** How many queues' defaults the log keeps for one type. */
 const MAX_RECORDED_QUEUES = 16;
 
-/** The connected workers that declare the same defaults. */
+/** The connected workers that declare the same defaults and serve the same queues. */
 interface Declaration {
   readonly defaults: TypeDefaults;
+  readonly servedQueues: readonly string[];
   readonly workerIds: Set<string>;
   newestStartMs: number;
 }
 
 /** What the declarations of one type amount to. */
 interface Summary {
-  /** The defaults in the queues that have their own. */
+  /** The declaration of each queue that has its own. */
   readonly byQueue: ReadonlyMap<string, TypeDefaults>;
   /** The defaults in all other queues. */
   readonly latest: TypeDefaults | undefined;
   /** The candidates for a submission without a queue. */
   readonly routes: readonly string[];
-  /** The queues in which some workers declare the type. */
-  readonly claims: ReadonlySet<string>;
+  /** The declarations that make a queue their application's own. */
+  readonly claims: readonly TypeDefaults[];
 }
 
-type Recorded = Pick<TypeRecorder, "defaultsOf" | "recordDefaults">;
+type Worker = Pick<AttachedWorker, "hello" | "foreignQueues">;
+
+export interface TypeDeclarationsParts {
+  readonly recorded: Pick<TypeRecorder, "defaultsOf" | "recordDefaults"> | undefined;
+  readonly workers: { all(): Iterable<Worker> };
+  /** Called when the workers' `foreignQueues` may have changed. */
+  readonly onChange: () => void;
+}
 
 export class TypeDeclarations {
-  readonly #recorded: Recorded | undefined;
-  /** By type, and then by the defaults as JSON. */
+  readonly #parts: TypeDeclarationsParts;
+  /** By type, and then by the declaration as JSON. */
   readonly #connected = new Map<string, Map<string, Declaration>>();
   readonly #summaries = new Map<string, Summary>();
 
-  constructor(recorded: Recorded | undefined) {
-    this.#recorded = recorded;
+  constructor(parts: TypeDeclarationsParts) {
+    this.#parts = parts;
   }
 
-  /** @returns whether `foreignQueuesOf` may have changed for other workers */
-  attach({ nodeId, defaults, startedAtMs }: WorkerHello): boolean {
-    return this.#change(defaults?.items, (declaration) => {
-      declaration.workerIds.add(nodeId);
-      declaration.newestStartMs = Math.max(declaration.newestStartMs, startedAtMs);
+  /** @param previous the worker's earlier hello, if it has stayed connected */
+  attach(worker: Worker, previous: WorkerHello | undefined): void {
+    const { hello } = worker;
+    const declared = (one?: WorkerHello): unknown => one?.defaults && [one.defaults, one.queues];
+    if (isDeepStrictEqual(declared(previous), declared(hello))) return;
+    if (previous !== undefined) this.detach(previous);
+    this.#update(hello, (declaration) => {
+      declaration.workerIds.add(hello.nodeId);
+      declaration.newestStartMs = Math.max(declaration.newestStartMs, hello.startedAtMs);
     });
+    this.#divideQueues([worker]);
   }
 
-  /** @returns as `attach` */
-  detach({ nodeId, defaults }: WorkerHello): boolean {
-    return this.#change(defaults?.items, ({ workerIds }) => workerIds.delete(nodeId));
+  detach(hello: WorkerHello): void {
+    this.#update(hello, ({ workerIds }) => workerIds.delete(hello.nodeId));
   }
 
-  /**
-   * By type, the queues that a worker leaves to others. If two applications declare the same name in different
-   * queues, each has its own task. A worker that names its queues takes all of their tasks.
-   */
-  foreignQueuesOf({ queues, defaults }: WorkerHello): Map<string, string[]> | undefined {
-    if (queues.length > 0) return undefined;
-    const foreign = new Map<string, string[]>();
-    for (const own of defaults?.items ?? []) {
-      const claims = [...(this.#summaryOf(own.type)?.claims ?? [])];
-      const others = claims.filter((queue) => queue !== queueOf(own));
-      if (others.length > 0) foreign.set(own.type, others);
-    }
-    return foreign.size > 0 ? foreign : undefined;
+  /** Reserves a queue for the application that has submitted to it, whose workers may not have started yet. */
+  claim({ type, queue }: SubmitTaskRequest): void {
+    if (queue === DEFAULT_QUEUE || this.#summaryOf(type)?.byQueue.has(queue) === true) return;
+    const { recorded } = this.#parts;
+    const others = recorded?.defaultsOf(type) ?? [];
+    const claim = { ...TypeDefaults.decode(new Uint8Array()), type, queue, fromClient: true };
+    const items = this.#current(type, [claim, ...others]);
+    if (!items.includes(claim) || items.length > MAX_RECORDED_QUEUES) return;
+    if (recorded?.recordDefaults(type, items) !== true) return;
+    this.#summaries.delete(type);
+    this.#divideQueues(this.#parts.workers.all());
   }
 
   /**
@@ -78,8 +89,11 @@ export class TypeDeclarations {
     const summary = this.#summaryOf(request.type);
     if (summary === undefined) return request;
     const queue = request.queue || routeOf(request, summary.routes);
-    const defaults = summary.byQueue.get(queue) ?? summary.latest;
+    const own = summary.byQueue.get(queue);
+    const isOnlyClients = own === undefined ? request.declaresQueue : own.fromClient;
+    const defaults = isOnlyClients ? withoutQueue(summary) : (own ?? summary.latest);
     if (defaults === undefined) return request;
+    const isDebounced = request.debounce !== undefined;
     return {
       ...request,
       queue,
@@ -88,9 +102,10 @@ export class TypeDeclarations {
       backoff: request.backoff ?? defaults.backoff,
       timeoutMs: request.timeoutMs ?? defaults.timeoutMs,
       requires: request.requires.length > 0 ? request.requires : defaults.requires,
-      deadlineMs: request.deadlineMs ?? defaults.deadlineMs,
+      deadlineMs: request.deadlineMs ?? (isDebounced ? undefined : defaults.deadlineMs),
       // A parent finds its child by ID, unless it has set a key itself.
-      uniqueKey: request.uniqueKey || (request.parent === "" ? defaults.uniqueKey : ""),
+      uniqueKey:
+        request.uniqueKey || (request.parent === "" && !isDebounced ? defaults.uniqueKey : ""),
       keyScope: request.keyScope ?? defaults.keyScope,
       concurrencyKey: request.concurrencyKey ?? defaults.concurrencyKey,
       retention: request.retention ?? defaults.retention,
@@ -98,80 +113,119 @@ export class TypeDeclarations {
     };
   }
 
-  #change(items: readonly TypeDefaults[] = [], update: (one: Declaration) => void): boolean {
+  #update({ defaults, queues }: WorkerHello, change: (one: Declaration) => void): void {
+    const claimsOf = (type: string): string[] =>
+      (this.#summaryOf(type)?.claims ?? [])
+        .map((one) => `${queueOf(one)} ${one.fromClient}`)
+        .sort();
     let haveClaimsChanged = false;
-    for (const defaults of items) {
-      const { type } = defaults;
-      const claimsBefore = [...(this.#summaryOf(type)?.claims ?? [])].sort().join();
+    for (const item of defaults?.items ?? []) {
+      const { type } = item;
+      const claims = claimsOf(type);
       const declarations = this.#connected.get(type) ?? new Map<string, Declaration>();
-      const key = JSON.stringify(defaults);
+      const key = JSON.stringify([item, queues]);
       const declaration = declarations.get(key) ?? {
-        defaults,
+        defaults: item,
+        servedQueues: queues,
         workerIds: new Set(),
         newestStartMs: 0,
       };
       // Recorded before a worker leaves too, because the mesh version may have prevented it until now.
       this.#record(type);
-      update(declaration);
+      change(declaration);
       if (declaration.workerIds.size > 0) declarations.set(key, declaration);
       else declarations.delete(key);
       if (declarations.size > 0) this.#connected.set(type, declarations);
       else this.#connected.delete(type);
       this.#record(type);
       this.#summaries.delete(type);
-      haveClaimsChanged ||=
-        claimsBefore !== [...(this.#summaryOf(type)?.claims ?? [])].sort().join();
+      haveClaimsChanged ||= !isDeepStrictEqual(claims, claimsOf(type));
     }
-    return haveClaimsChanged;
+    if (haveClaimsChanged) this.#divideQueues(this.#parts.workers.all());
+  }
+
+  /**
+   * If two applications declare the same name in different queues, each has its own task. A worker that names its
+   * queues takes all of their tasks, and one that declares no queue also those of any client.
+   */
+  #divideQueues(workers: Iterable<Worker>): void {
+    for (const worker of workers) {
+      const { queues, defaults } = worker.hello;
+      const foreign = new Map<string, string[]>();
+      for (const own of queues.length > 0 ? [] : (defaults?.items ?? [])) {
+        const queue = queueOf(own);
+        const others = (this.#summaryOf(own.type)?.claims ?? [])
+          .filter((one) => queueOf(one) !== queue && !(one.fromClient && queue === DEFAULT_QUEUE))
+          .map(queueOf);
+        if (others.length > 0) foreign.set(own.type, others);
+      }
+      worker.foreignQueues = foreign.size > 0 ? foreign : undefined;
+    }
+    this.#parts.onChange();
   }
 
   #record(type: string): void {
-    const recorded = this.#recorded?.defaultsOf(type) ?? [];
-    const byPlace = new Map<string, TypeDefaults>();
-    for (const defaults of [...recorded, ...this.#connectedOf(type)]) {
-      const place = [queueOf(defaults), ...defaults.within].join();
-      byPlace.delete(place);
-      byPlace.set(place, defaults);
-    }
-    const items = [...byPlace.values()].slice(-MAX_RECORDED_QUEUES);
-    if (!isDeepStrictEqual(items, recorded)) this.#recorded?.recordDefaults(type, items);
+    const { recorded } = this.#parts;
+    const before = recorded?.defaultsOf(type) ?? [];
+    const items = this.#current(type, before).slice(-MAX_RECORDED_QUEUES);
+    if (!isDeepStrictEqual(items, before)) recorded?.recordDefaults(type, items);
   }
 
-  /** Oldest first. */
-  #connectedOf(type: string): TypeDefaults[] {
-    return [...(this.#connected.get(type)?.values() ?? [])]
-      .sort((a, b) => a.newestStartMs - b.newestStartMs)
-      .map(({ defaults }) => defaults);
+  /**
+   * The latest declaration for each queue, oldest first. A worker also replaces those of the queues that it names,
+   * which is how a deploy moves a type.
+   */
+  #current(type: string, recorded: readonly TypeDefaults[]): TypeDefaults[] {
+    const placeOf = (one: TypeDefaults): string => [queueOf(one), ...one.within].join();
+    const byPlace = new Map(recorded.map((one) => [placeOf(one), one]));
+    const connected = [...(this.#connected.get(type)?.values() ?? [])];
+    for (const { defaults, servedQueues } of connected.sort(
+      (a, b) => a.newestStartMs - b.newestStartMs,
+    )) {
+      for (const place of [placeOf(defaults), ...(isGeneral(defaults) ? servedQueues : [])])
+        byPlace.delete(place);
+      byPlace.set(placeOf(defaults), defaults);
+    }
+    return [...byPlace.values()];
   }
 
   #summaryOf(type: string): Summary | undefined {
     let summary = this.#summaries.get(type);
     if (summary !== undefined) return summary;
-    const recorded = this.#recorded?.defaultsOf(type) ?? [];
+    const recorded = this.#parts.recorded?.defaultsOf(type) ?? [];
     if (recorded.length === 0 && !this.#connected.has(type)) return undefined;
-    summary = summarize(recorded, this.#connectedOf(type));
+    // A declaration for the default queue ends with its workers, so that a deploy can give the type its own.
+    const lasting = recorded.filter((one) => queueOf(one) !== DEFAULT_QUEUE || !isGeneral(one));
+    summary = summarize(this.#current(type, lasting), this.#current(type, recorded));
     this.#summaries.set(type, summary);
     return summary;
   }
 }
 
-function summarize(recorded: readonly TypeDefaults[], connected: readonly TypeDefaults[]): Summary {
-  const isGeneral = ({ within }: TypeDefaults): boolean => within.length === 0;
-  // A declaration for the default queue ends with its workers, so that a deploy can give the type its own.
-  const lasting = recorded.filter((one) => queueOf(one) !== DEFAULT_QUEUE || !isGeneral(one));
-  const byQueue = new Map<string, TypeDefaults>();
-  const claims = new Set<string>();
-  for (const defaults of [...lasting, ...connected]) {
-    const own = queueOf(defaults);
-    for (const queue of isGeneral(defaults) ? [own] : defaults.within) byQueue.set(queue, defaults);
-    if (isGeneral(defaults) || defaults.within.includes(own)) claims.add(own);
-  }
-  // A worker with a scoped token must not attract other callers' tasks, or set their options.
-  const latest = [...recorded, ...connected].findLast(isGeneral);
-  const routes = [
-    ...new Set([...connected, ...(latest ? [latest] : [])].filter(isGeneral).map(queueOf)),
-  ];
-  return { byQueue, latest, routes, claims };
+function summarize(inEffect: readonly TypeDefaults[], all: readonly TypeDefaults[]): Summary {
+  // A client, or a worker with a scoped token, must not attract other callers' tasks or set their options.
+  const speaksForAll = (one: TypeDefaults): boolean => isGeneral(one) && one.fromClient !== true;
+  const latest = all.findLast(speaksForAll);
+  const queuesOf = (one: TypeDefaults): string[] => (isGeneral(one) ? [queueOf(one)] : one.within);
+  return {
+    byQueue: new Map(
+      inEffect.flatMap((one) => queuesOf(one).map((queue) => [queue, one] as const)),
+    ),
+    latest,
+    routes: [
+      ...new Set([...inEffect.filter(speaksForAll), ...(latest ? [latest] : [])].map(queueOf)),
+    ],
+    claims: inEffect.filter((one) => queuesOf(one).includes(queueOf(one))),
+  };
+}
+
+/** The defaults of the workers that declare no queue, which are the ones that run a client's own queue. */
+function withoutQueue({ byQueue, latest }: Summary): TypeDefaults | undefined {
+  return latest && queueOf(latest) === DEFAULT_QUEUE ? latest : byQueue.get(DEFAULT_QUEUE);
+}
+
+function isGeneral({ within }: TypeDefaults): boolean {
+  return within.length === 0;
 }
 
 function queueOf({ queue }: TypeDefaults): string {
@@ -185,6 +239,6 @@ function routeOf(
   // The submitter's own definition has no queue.
   if (acceptsUnknownType === true || routes.includes(DEFAULT_QUEUE)) return DEFAULT_QUEUE;
   if (routes.length <= 1) return routes[0] ?? DEFAULT_QUEUE;
-  const message = `queue is required, because workers declare the type ${JSON.stringify(type)} in several: ${routes.join(", ")}`;
+  const message = `queue is required, because workers declare the type ${JSON.stringify(type)} in several: ${routes.join(", ")}. If it has moved, start a worker whose queues list the old one too`;
   throw new QueueError("invalid_field", message, { field: "queue" });
 }

@@ -49,7 +49,7 @@ export class TypeRecorder {
   /** Omits transient types, which would outlast their queues or tasks in every list. */
   names(): readonly string[] {
     const declaredTypes = [...this.#parts.table.toSnapshot(), ...this.#uncommitted.toSnapshot()];
-    return declaredTypes.flatMap(({ name, transient }) => (isType(name) && !transient ? name : []));
+    return declaredTypes.flatMap(({ name, perQueue }) => (isType(name) && !perQueue ? name : []));
   }
 
   defaultsOf(name: string): readonly TypeDefaults[] {
@@ -68,20 +68,21 @@ export class TypeRecorder {
       queues.length === 1 && this.#parts.version() >= VERSION_8 ? `:${queues.join()}` : undefined;
     for (const name of [...types, ...fallbacks]) {
       if (examples?.types.includes(name) === true) continue;
-      const transient = (ownSuffix !== undefined && name.endsWith(ownSuffix)) || undefined;
+      const perQueue = (ownSuffix !== undefined && name.endsWith(ownSuffix)) || undefined;
       const isKnown = external
         ? this.isExternal(name)
-        : this.has(name) && this.#get(name)?.transient === undefined;
-      if (!isKnown || shouldRefresh) this.#uncommitted.declare({ name, external, transient });
+        : this.has(name) && this.#get(name)?.perQueue === undefined;
+      if (!isKnown || shouldRefresh) this.#uncommitted.declare({ name, external, perQueue });
     }
     this.#flush();
   }
 
-  /** Call it after `record`. */
-  recordDefaults(name: string, items: TypeDefaults[]): void {
-    if (this.#parts.version() < VERSION_9) return;
+  /** @returns false if the mesh version does not allow it */
+  recordDefaults(name: string, items: TypeDefaults[]): boolean {
+    if (this.#parts.version() < VERSION_9) return false;
     this.#uncommitted.declare({ ...this.#get(name), name, external: true, defaults: { items } });
     this.#flush();
+    return true;
   }
 
   /**
@@ -95,7 +96,7 @@ export class TypeRecorder {
     if (takesOver) this.#uncommitted.declare({ name, external: true });
     else if (idempotencyKey === "" || isBuiltin || this.has(name)) return false;
     else if (this.#parts.version() >= VERSION_9)
-      this.#uncommitted.declare({ name, external: false, transient: true });
+      this.#uncommitted.declare({ name, external: false, perQueue: true });
     this.#flush();
     return takesOver;
   }

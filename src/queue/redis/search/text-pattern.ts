@@ -4,25 +4,22 @@ const REGEX_SPECIAL = /[\\^$.*+?()[\]{}|/-]/;
 const JSON_PUNCTUATION = /\s*([:,{}[\]])\s*/;
 const JSON_SPACE = "[ \\t\\r\\n]*";
 const WORD = /[\p{L}\p{M}\p{N}_]/u;
+/** Scripts that put no spaces around a word of another script. */
+const UNSPACED = /[\p{sc=Han}\p{sc=Hiragana}\p{sc=Katakana}\p{sc=Hangul}\p{sc=Thai}]/u;
 /** Punctuation continues a word only if it has a letter or digit on both sides, as in an email address. */
-const WORD_BEFORE = new RegExp(`${WORD.source}[.+@%'-]?$`, "u");
-const WORD_AFTER = new RegExp(`^[.+@%-]?${WORD.source}`, "u");
+const WORD_BEFORE = new RegExp(`(${WORD.source})[.+@%'-]?$`, "u");
+const WORD_AFTER = new RegExp(`^[.+@%-]?(${WORD.source})`, "u");
 
 /** Finds a substring. It ignores case, and the way in which an encoder has escaped or spaced JSON. */
 export class TextPattern {
   readonly #textRegex: RegExp;
   readonly #bytesRegex: RegExp;
-  /** The ends of the text at which a word could continue. */
-  readonly #edges: { readonly start: boolean; readonly end: boolean } | undefined;
+  /** The first and last character, if the text must be whole. */
+  readonly #edges: readonly (string | undefined)[] | undefined;
 
   /** @param isWhole a match must not be part of a longer word, number or address */
   constructor(text: string, isWhole: boolean) {
-    this.#edges = isWhole
-      ? {
-          start: WORD.test(Array.from(text).at(0) ?? ""),
-          end: WORD.test(Array.from(text).at(-1) ?? ""),
-        }
-      : undefined;
+    this.#edges = isWhole ? [Array.from(text).at(0), Array.from(text).at(-1)] : undefined;
     const forms = [literalPattern(text), Array.from(text, jsonPattern).join("")];
     const source = (text.includes('"') ? [...forms, fragmentPattern(text)] : forms).join("|");
     this.#textRegex = new RegExp(source);
@@ -36,8 +33,9 @@ export class TextPattern {
     const plain = withoutEscapes(text);
     for (const { index, 0: match } of plain.matchAll(new RegExp(this.#textRegex, "g"))) {
       const end = index + match.length;
-      if (edges.start && WORD_BEFORE.test(plain.slice(Math.max(0, index - 3), index))) continue;
-      if (!edges.end || !WORD_AFTER.test(plain.slice(end, end + 3))) return true;
+      const before = WORD_BEFORE.exec(plain.slice(Math.max(0, index - 3), index))?.[1];
+      const after = WORD_AFTER.exec(plain.slice(end, end + 3))?.[1];
+      if (!continues(edges[0], before) && !continues(edges[1], after)) return true;
     }
     return false;
   }
@@ -46,6 +44,12 @@ export class TextPattern {
   isInBytes(bytes: Buffer): boolean {
     return this.#bytesRegex.test(bytes.toString("latin1"));
   }
+}
+
+function continues(edge = "", neighbor: string | undefined): boolean {
+  return (
+    neighbor !== undefined && WORD.test(edge) && UNSPACED.test(edge) === UNSPACED.test(neighbor)
+  );
 }
 
 /** An escape sequence ends in a letter or a digit, whatever it stands for. */

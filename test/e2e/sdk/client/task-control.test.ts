@@ -369,7 +369,7 @@ test("an empty list selects nothing, and every task needs all: true", async () =
   expect(() => client.watch({ queue: "" })).toThrow("queue must be a non-empty string");
   expect(await post("/tasks/actions", { action: "cancel", filter: {} })).toMatchObject({
     status: 422,
-    body: { detail: expect.stringContaining("all: true") },
+    body: { detail: expect.stringContaining("all: true") as unknown },
   });
   const everything = { action: TaskAction.CANCEL, filter: undefined, limit: 0, cursor: "" };
   await expect(callMesh(mesh, "changeTasks", everything)).rejects.toThrow("all: true");
@@ -387,6 +387,7 @@ test("a bulk action matches only whole words and addresses", async () => {
     `Write to ${address}.`,
     `Dear\n${address}\n`,
     `'${address}'`,
+    `请联系${address}谢谢`,
     `${LARGE_DATA} n${address} ${address}`,
   ];
   const others = [
@@ -400,11 +401,13 @@ test("a bulk action matches only whole words and addresses", async () => {
     `${address}é`,
   ];
   const submit = (to: string) => client.submit("echo", { to }, { delayMs: HOUR_MS });
-  const [herTasks] = await Promise.all([hers, others].map((list) => Promise.all(list.map(submit))));
+  const [herTasks = []] = await Promise.all(
+    [hers, others].map((list) => Promise.all(list.map(submit))),
+  );
 
   const { ids } = await client.previewMany("cancel", { text: address });
 
-  expect(ids.toSorted()).toEqual(herTasks!.map(({ id }) => id).toSorted());
+  expect(ids.toSorted()).toEqual(herTasks.map(({ id }) => id).toSorted());
   expect(await client.cancelMany({ text: address })).toBe(hers.length);
   expect(await client.deleteMany({ text: address })).toBe(hers.length);
 });

@@ -65,7 +65,7 @@ describe("a full Redis", () => {
       await log.append(submit(definition(`t${i}`, { idempotencyKey: `old-${i}` })));
     }
     await log.append(cancel("t0"));
-    const nowMs = AT_MS + 30 * DAY_MS;
+    const nowMs = AT_MS + 200 * DAY_MS;
     // This displaces two of the expired keys.
     await log.append(submit(definition("new", { idempotencyKey: "live" })), nowMs);
     await redis.config("SET", "maxmemory", "1kb");

@@ -1,26 +1,13 @@
 // Tests the client against a real three-node mesh, including node failures.
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import {
-  type Client,
-  connect,
-  defineTasks,
-  task,
-  type Task,
-} from "../../../../src/sdk/client/index.js";
+import { type Client, connect, type Task } from "../../../../src/sdk/client/index.js";
 import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
 
-const tasks = defineTasks({
-  process: task<string, { output: string }>(),
-  note: task<null>(),
-  hold: task<{ ms: number }>(),
-  fail: task<{ times: number }>(),
-});
-
 let mesh: TestMesh;
-let client: Client<typeof tasks>;
+let client: Client;
 beforeAll(async () => {
   mesh = await startMesh();
-  client = await connect({ nodes: mesh.addressOf("n1"), tasks, timeoutMs: 20_000 });
+  client = await connect({ nodes: mesh.addressOf("n1"), timeoutMs: 20_000 });
 });
 afterAll(async () => {
   await client.close();
@@ -95,7 +82,7 @@ describe("node discovery", () => {
     ["through a gateway", () => ({ gateway: mesh.http.url })],
     ["in the registry", () => ({ registry: { url: mesh.redis.url, mesh: "test" } })],
   ])("works %s, and the nodes are then called directly", async (_method, discovery) => {
-    const found = await connect({ ...discovery(), tasks });
+    const found = await connect(discovery());
 
     const handle = await found.submit("process", "hi", { queue: "found" });
 

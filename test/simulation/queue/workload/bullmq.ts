@@ -50,7 +50,7 @@ function openQueue(
     rankOf: (priority = 0) => priority,
     transact: (transaction: Transaction) => sender.transact({ ...transaction, writer }),
     // `obliterate` cancels the active jobs. It also reads and resets the settings, which other actions own.
-    call: () => Promise.resolve({ queue: { controls: {} } }),
+    call: () => Promise.resolve({ queue: { controls: {} }, workers: [] }),
     change: (call: string, { id }: { id: string }) =>
       cancel(world, call === "cancelTask" ? model.tasks.byId.get(id) : undefined),
     query: async (request: QueryQueueRequest) =>

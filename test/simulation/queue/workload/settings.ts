@@ -38,7 +38,7 @@ export const SETTING_ACTIONS: Actions = {
       perKey,
     };
     return client.operate(({ leader }, operation) =>
-      leader.queues.setLimits(operation, queue, limits),
+      leader.queues.setLimits(operation, queue, limits, "concurrency,rate,weight,perKey"),
     );
   }),
   putSchedule: action(1, ({ client }, random) => {

@@ -1,4 +1,5 @@
 // The calls of producers and operators on native tasks. Each response must agree with the reference model.
+import { KeyScope } from "../../../../src/gen/mesh/v1/task.js";
 import { ulid } from "ulid";
 import { QueueError } from "../../../../src/contract/errors.js";
 import type { Operation } from "../../../../src/gen/mesh/v1/operation.js";
@@ -30,6 +31,7 @@ export function submission(
     maxAttempts: random.between(1, 3),
     requires: random.chance(0.1) ? ["gpu"] : [],
     retention: maybe(random, 0.15, { completedMs: 0 }, { completedMs: 200, deadMs: 0 }),
+    keyScope: KeyScope.MESH,
     ...fields,
   });
 }

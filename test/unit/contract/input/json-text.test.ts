@@ -104,6 +104,7 @@ describe("a value to store", () => {
     ["data.0 is binary data", [Buffer.from("a")]],
     ["data is binary data", new Float32Array(1)],
     ["data is a RegExp", /a/],
+    ["data.ids is a Map Iterator", { ids: new Map().keys() }],
     ["data.tags is a Set", { toJSON: () => ({ tags: new Set() }) }],
     ["data is an object without public fields", new Money()],
   ])("is rejected: %s", (message, value) => {

@@ -81,8 +81,8 @@ describe("authentication", () => {
   const jwt = { keysUrl: "http://id.example/keys", issuer: "a", audience: "b" };
 
   it.each([
-    [{ gateway: https }, /^tls.insecure .*set access.tokensFile .*or enable this setting/],
-    [{ gateway: { host: "::", clients: "anybody" }, tls: secured }, /^tls.insecure .*anyone/],
+    [{ gateway: https }, /^gateway.host .*set access.tokensFile .*or tls.insecure/],
+    [{ gateway: { host: "::", clients: "anybody" }, tls: secured }, /^gateway.host .*anyone/],
     [{ gateway: { clients: "certified" } }, /^gateway.clients .*set tls.folder/],
     [{ access: { hidePayloads: true } }, /^access.hidePayloads .*set access.tokensFile/],
     [{ access: { ...tokens, jwt } }, /^access.jwt.keysUrl .*https/],

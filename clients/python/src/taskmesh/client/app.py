@@ -27,6 +27,7 @@ from typing import Any, Generic, Literal, ParamSpec, TypeVar, Unpack, cast, over
 from .._loading import load
 from ..django_debug import protect_error_reports
 from ..errors import InvalidDataError, converting, invalid
+from ..gen.task_pb2 import TypeDefaults
 from ..gen.task_service_pb2 import WatchTasksRequest
 from ..listing import Listing
 from ..round_trip import argument_json, result_json, untyped_json
@@ -47,7 +48,7 @@ from .base import DEFAULT_TIMEOUT_SECONDS, Client, positive_seconds
 from .handle import Handle
 from .invoking import ainvoke, invoke
 from .middleware import Chain
-from .options import Options, Submission, unknown_option
+from .options import Options, Submission, defaults_of, unknown_option
 from .preview import BulkAction, BulkPreview, BulkResult, apply_preview, preview_tasks
 from .queues import Queues
 from .schedules import Schedules
@@ -455,7 +456,7 @@ class App(Client):
 
     @property
     def schedules(self) -> Schedules:
-        return Schedules(self.connection, self._result_type, self.tasks, self._encode)
+        return Schedules(self.connection, self._result_type, self._defaults_of, self._encode)
 
     def close(self) -> None:
         """Closes the connections and their thread, and cancels calls in flight. A later call
@@ -503,7 +504,12 @@ class App(Client):
         if not isinstance(task, Submission):
             raise invalid("tasks", "must hold Submissions, such as email.submission(to=...)")
         return Outgoing(
-            self.connection, self._client_chain, self._result_type, self._encode, self.tasks, task
+            self.connection,
+            self._client_chain,
+            self._result_type,
+            self._encode,
+            self._defaults_of,
+            task,
         )
 
     def _tracked(self, outcomes: builtins.list[Any]) -> builtins.list[Any]:
@@ -525,6 +531,10 @@ class App(Client):
         return native_json(data) or json_of(
             {key: task._argument_as_json(key, value) for key, value in data.items()}
         )
+
+    def _defaults_of(self, name: str) -> TypeDefaults | None:
+        task = self.tasks.get(name)
+        return None if task is None else task._defaults
 
     def _result_type(self, name: str) -> Any:
         task = self.tasks.get(name)
@@ -670,6 +680,10 @@ class Task(Generic[P, R]):
         return await (
             work if self.soft_timeout is None else run_coroutine_with_limit(self.soft_timeout, work)
         )
+
+    @functools.cached_property
+    def _defaults(self) -> TypeDefaults:
+        return defaults_of(self.name, self.options)
 
     def _undeferred(self) -> Task[P, R]:
         """The task with options under which a submission is sent immediately."""

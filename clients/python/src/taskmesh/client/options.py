@@ -182,7 +182,7 @@ WIRE_FIELDS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
 
 def unknown_option(name: str, hint: str = "") -> RefusedError:
     valid = list(Options.__annotations__)
-    suggestion = "".join(f" did you mean {one}?" for one in get_close_matches(name, valid, n=1))
+    suggestion = "".join(f" did you mean {one}?" for one in get_close_matches(name, valid, 1, 0.7))
     return invalid(name, f"is not a valid option;{suggestion} use one of: {', '.join(valid)}{hint}")
 
 
@@ -217,6 +217,19 @@ def defaults_of(type: str, options: Options) -> task_pb2.TypeDefaults:
     defaults = task_pb2.TypeDefaults.FromString(request.SerializeToString())
     defaults.DiscardUnknownFields()
     return defaults
+
+
+def apply_declaration(request: SubmitTaskRequest, defaults: task_pb2.TypeDefaults) -> None:
+    """Gives a submission of one of the application's own tasks the options that it omits."""
+    request.accepts_unknown_type = True
+    is_set = {field.name for field, _ in request.ListFields()}
+    # A parent finds its child by ID, and a debounced task cannot have the other two.
+    is_set |= {"unique_key"} if request.parent else set()
+    is_set |= {"unique_key", "deadline_ms"} if "debounce" in is_set else set()
+    omitted = {one.name: value for one, value in defaults.ListFields() if one.name not in is_set}
+    request.MergeFrom(SubmitTaskRequest(**omitted))
+    if defaults.queue and request.queue == defaults.queue:
+        request.declares_queue = True
 
 
 def child_key(options: Options, is_child: bool) -> str | None:

@@ -206,6 +206,9 @@ def _wire_limits(
     retention: QueueRetention | None = None,
     worker_wait: Duration | None = None,
 ) -> queue_pb2.QueueLimits:
+    for field, value in (("concurrency", concurrency), ("weight", weight)):
+        if value == 0:
+            raise invalid(field, "must be at least 1, or None for no limit; or pause the queue")
     limits = queue_pb2.QueueLimits(per_key=_wire_per_key(per_key))
     with converting("concurrency", concurrency, "a positive integer, or None for no limit"):
         limits.MergeFrom(queue_pb2.QueueLimits(concurrency=concurrency))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime, tzinfo
 from functools import partial
@@ -11,13 +11,14 @@ from typing import Any, Literal, Unpack
 
 from ..errors import RefusedError, converting, invalid
 from ..gen import schedule_pb2, schedule_service_pb2
+from ..gen.task_pb2 import TypeDefaults
 from ..listing import Listing, Page
 from ..round_trip import untyped_json
 from ..task_info import Backoff, KeyScope, Retention, backoff_of, key_scope_of, time_of
 from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds
 from ..transport.connection import Connection
 from .handle import Handle
-from .options import Options, child_key, submission_of
+from .options import Options, apply_declaration, child_key, submission_of
 from .variants import variants
 
 PAGE_SIZE = 100
@@ -161,11 +162,11 @@ class Schedules:
         self,
         connection: Connection,
         result_types: Callable[[str], Any] = lambda _: Any,
-        declared_types: Container[str] = (),
+        defaults_of: Callable[[str], TypeDefaults | None] = lambda _: None,
         encode: Encode = lambda _, data: untyped_json(data),
     ) -> None:
         self._encode = encode
-        self._declared_types = declared_types
+        self._defaults_of = defaults_of
         self._connection = connection
         self._result_types = result_types
 
@@ -324,8 +325,8 @@ class Schedules:
         return await self._connection.change(lambda node: node.schedules.SyncSchedules, request)
 
     def _declare_type(self, request: schedule_service_pb2.PutScheduleRequest) -> None:
-        if request.task.type in self._declared_types:
-            request.task.accepts_unknown_type = True
+        if (defaults := self._defaults_of(request.task.type)) is not None:
+            apply_declaration(request.task, defaults)
 
 
 def _request(

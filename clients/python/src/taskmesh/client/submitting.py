@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from contextvars import Context, copy_context
 from functools import partial
 from typing import Any, Self
 
 from ..errors import RefusedError, TaskmeshError, invalid
-from ..gen.task_pb2 import Task
+from ..gen.task_pb2 import Task, TypeDefaults
 from ..gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
 from ..steps.current_task import parent_link
 from ..steps.family import ResultTypes
@@ -19,7 +19,7 @@ from ..transport.connection import Connection
 from ..transport.writes import list_needs_redis, needs_redis, new_id
 from .handle import Difference, Handle
 from .middleware import Chain
-from .options import Submission, child_key, submission_of
+from .options import Submission, apply_declaration, child_key, submission_of
 
 #: How many tasks of `submit_many` are in flight together.
 GROUP_SIZE = 4_000
@@ -36,11 +36,11 @@ class Outgoing:
         chain: Chain[Submission],
         result_types: ResultTypes,
         encode: Callable[[str, Any], str],
-        declared_types: Container[str],
+        defaults_of: Callable[[str], TypeDefaults | None],
         original: Submission,
     ) -> None:
         self._connection, self._chain, self._result_types = connection, chain, result_types
-        self._encode, self._declared_types = encode, declared_types
+        self._encode, self._defaults_of = encode, defaults_of
         self._submission = original._copy()
         self._is_atomic = False
         #: Replaces the handle of a child that a rollback skips.
@@ -53,8 +53,6 @@ class Outgoing:
             self._request = submission_of(
                 task.type, task.data, task.options, partial(self._encode, task.type)
             )
-            if task.type in self._declared_types:
-                self._request.accepts_unknown_type = True
             if not isinstance(task.options.get("child"), bool | None):
                 raise invalid("child", "must be True or False; use key to name a child")
             link = parent_link(self._connection)
@@ -67,6 +65,9 @@ class Outgoing:
             if self._parent is not None:
                 self._site = self._parent.family.adopt(self._request, key)
                 self.placeholder = self._parent.family.placeholder(self._site)
+            # A child's identity depends only on the options of its call.
+            if (defaults := self._defaults_of(task.type)) is not None:
+                apply_declaration(self._request, defaults)
             self._stack = stack.pop_all()
         return self
 

@@ -17,7 +17,7 @@ from importlib.metadata import version
 from typing import Literal
 
 from ..client.app import FALLBACK, App
-from ..client.options import as_sequence, defaults_of
+from ..client.options import as_sequence
 from ..errors import PROXY_LIMIT_HINT, invalid, is_retryable
 from ..gen.external_worker_service_pb2 import (
     ATTEMPT_ENDING_CAUSE_OVERDUE,
@@ -151,7 +151,7 @@ class Worker:
         self._app = app
         self._stop_grace_seconds = seconds_of(stop_grace)
         declared = [task for task in app.tasks.values() if task.name in types]
-        defaults = [defaults_of(one.name, one.options) for one in declared if one.name != FALLBACK]
+        defaults = [one._defaults for one in declared if one.name != FALLBACK]
         #: The template of every hello message.
         self._registration = ExternalWorkerHello(
             name=name,

@@ -68,6 +68,8 @@ class SubmissionSite:
     scope: Scope | None
     #: What the ID of the child is derived from.
     identity: str
+    #: Its `input_digest`, from before the task's declared options were applied.
+    content: str
 
     @property
     def checkpoint(self) -> str:
@@ -143,8 +145,9 @@ class PlainFamily(Family[SubmissionSite]):
         self._reading_siblings = asyncio.Lock()
 
     def adopt(self, task: SubmitTaskRequest, key: str | None) -> SubmissionSite:
+        content = input_digest(task)
         with self._run.lock:
-            identity, is_unnamed = self._identity(task, key)
+            identity, is_unnamed = self._identity(task, key, content)
         self._make_child(task, identity)
         if self._run.assigned.resumed:
             self._claimed.add(task.id)
@@ -163,12 +166,13 @@ class PlainFamily(Family[SubmissionSite]):
             call.branch if call else self._run.branches.current(),
             scope,
             identity,
+            content,
         )
 
-    def _identity(self, task: SubmitTaskRequest, key: str | None) -> tuple[str, bool]:
+    def _identity(self, task: SubmitTaskRequest, key: str | None, content: str) -> tuple[str, bool]:
         if declared := declared_identity(task, key):
             return declared, False
-        scope, content = step_scope.get() or self._run.scope, input_digest(task)
+        scope = step_scope.get() or self._run.scope
         count = scope.occurrences[content] = scope.occurrences.get(content, 0) + 1
         prefix = "" if scope.step is None else f"step {json_of(scope.step)} "
         return f"{prefix}input {content} #{count}", not prefix and not task.unique_key
@@ -340,7 +344,7 @@ class PlainFamily(Family[SubmissionSite]):
         :param twins: the unclaimed children with the same type and data
         :param ahead: the stored steps that the replay has neither asked for nor passed
         """
-        renamed, content = self._steps.renamed, input_digest(task)
+        renamed, content = self._steps.renamed, site.content
         step = site.scope.step if site.scope and site.identity.startswith("step ") else None
         for name in self._log.step_names():
             is_taken = name not in ahead or self._log.has_reached(renamed.get(name, ""))

@@ -1,0 +1,68 @@
+// Separates the options that a schedule sets itself from those that follow the defaults of its type and of the mesh.
+import { isDeepStrictEqual } from "node:util";
+import { QueueError } from "../../contract/errors.js";
+import { defaultsOf, requestOf } from "../../contract/input/type-defaults.js";
+import type { Schedule } from "../../gen/mesh/v1/schedule.js";
+import type { TaskDefinition, TypeDefaults } from "../../gen/mesh/v1/task.js";
+import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+
+/** The others are fixed when the schedule is put: metadata may be encrypted, and a key must not change its scope. */
+const FOLLOWING = [
+  "queue",
+  "priority",
+  "maxAttempts",
+  "backoff",
+  "timeoutMs",
+  "requires",
+  "deadlineMs",
+  "concurrencyKey",
+  "retention",
+] as const;
+
+export interface TaskDefaults {
+  /** @throws QueueError "invalid_field" */
+  applyDefaults(request: SubmitTaskRequest): TaskDefinition;
+}
+
+/** The task that an occurrence would submit now. */
+export function currentTaskOf(
+  { task, ownOptions }: Schedule,
+  defaults: TaskDefaults,
+): TaskDefinition | undefined {
+  if (task === undefined || ownOptions === undefined) return task;
+  const request = requestOf(ownOptions);
+  let current: TaskDefinition;
+  try {
+    current = defaults.applyDefaults(request);
+  } catch (error) {
+    if (!(error instanceof QueueError)) throw error;
+    // Another application has since declared the type in its own queue.
+    current = defaults.applyDefaults({ ...request, queue: task.queue });
+  }
+  return { ...task, ...Object.fromEntries(FOLLOWING.map((name) => [name, current[name]])) };
+}
+
+/**
+ * An option that repeats what the stored schedule shows stays as it is, so that reading and putting a schedule
+ * does not freeze its defaults.
+ */
+export function ownOptionsOf(
+  request: SubmitTaskRequest,
+  task: TaskDefinition,
+  stored: Schedule | undefined,
+  defaults: TaskDefaults,
+): TypeDefaults {
+  const queue = request.acceptsUnknownType === true ? task.queue : request.queue;
+  const own = defaultsOf({ ...request, queue, metadata: {}, uniqueKey: "", keyScope: undefined });
+  const before = stored?.ownOptions;
+  if (stored === undefined || before?.type !== task.type) return own;
+  const shown = currentTaskOf(stored, defaults);
+  const repeated = FOLLOWING.filter(
+    (name) => isDeepStrictEqual(task[name], shown?.[name]) && isSet(own[name]),
+  );
+  return { ...own, ...Object.fromEntries(repeated.map((name) => [name, before[name]])) };
+}
+
+function isSet(value: unknown): boolean {
+  return value !== undefined && value !== "" && !(Array.isArray(value) && value.length === 0);
+}
