@@ -293,6 +293,37 @@ def test_a_second_application_is_rejected_until_it_has_a_key_prefix(site, capfd)
         kombu.Connection(f"taskmesh://{mesh.nodes[0]}/1").connect()
 
 
+def test_remote_control_and_an_empty_key_prefix_have_an_owner(capfd):
+    url = url_with(TOKEN, "?control_queue=commands")
+
+    def create(name, defines_task=True, **options):
+        app = Celery(name, broker=url, set_as_current=False, broker_transport_options=options)
+        if defines_task:
+            app.task(name="cleanup", shared=False)(eventually)
+        return app
+
+    def run_worker(name, queue):
+        app = f"celery.Celery({name!r}, broker={url!r})"
+        code = f"import celery, sys, taskmesh.celery; {app}.start(sys.argv[1:])"
+        command = [sys.executable, "-c", code, "worker", "-Psolo", "-Q", queue, "--without-mingle"]
+        subprocess.call(command, timeout=WAIT_SECONDS)
+        return capfd.readouterr().err
+
+    create("billing", global_keyprefix="").tasks["cleanup"].apply_async([1], queue="bills")
+    assert "queue bills belongs to an application whose name is billing" in run_worker("", "bills")
+    for app in create("billing"), create("monitor", False), create("__main__"), create(None):
+        app.control.revoke("id")
+    create("blog", global_keyprefix="blog-").control.revoke("id")
+    with pytest.raises(RefusedError, match="global_keyprefix is missing, and remote control"):
+        create("blog").control.shutdown()
+    assert "remote control belongs" in run_worker("blog", "posts")
+    assert mesh.cancel_many(queue="bills") == 1
+
+
+def test_a_time_that_is_passed_as_a_countdown_is_accepted(site):
+    assert task_of(site.send("add", 1, 2, countdown=time.time())).status == "scheduled"
+
+
 @pytest.mark.parametrize("offset", [30, 3_600, -(10**8)])
 def test_a_wrong_or_frozen_clock_changes_nothing(offset):
     app = Celery(broker=url_with(TOKEN), set_as_current=False)

@@ -16,11 +16,13 @@ import {
   atEnd,
   atTime,
   awaitingChildren,
+  cappedMs,
   edit,
   exists,
   increment,
   inState,
   isSet,
+  MAX_DURATION_MS,
   memberKey,
   not,
   RELEASED,
@@ -34,7 +36,6 @@ import {
 import { Claim } from "../../sdk/bullmq/deduplication.js";
 import { HANDLED_FAILURE, parentageOf } from "../../sdk/bullmq/dependencies.js";
 import {
-  checkedDelay,
   type Draft,
   encodeResult,
   type Envelope,
@@ -257,10 +258,11 @@ function placementOf(
     case "prioritized":
       return undefined;
     case "delayed":
-      checkedDelay(dueAtMs - Date.now());
-      return atTime(queue.session.clock.meshTimeOf(dueAtMs));
+      return atTime(
+        queue.session.clock.meshTimeOf(Math.min(dueAtMs, Date.now() + MAX_DURATION_MS)),
+      );
     case "waiting-children":
-      return awaitingChildren(checkedDelay(job.delay ?? 0), (children?.unprocessed ?? 0) > 0);
+      return awaitingChildren(cappedMs(job.delay), (children?.unprocessed ?? 0) > 0);
     case "completed":
     case "failed":
       return finishedPlacementOf(queue, state, job);

@@ -3,8 +3,16 @@
 import { isDeepStrictEqual } from "node:util";
 import { tryParse } from "../../contract/jobs.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { edit, hasRevision, isSet, not, when, writeJson } from "../../sdk/bullmq/changes.js";
-import { checkedDelay, decodeEnvelope, writeChanges } from "../../sdk/bullmq/job-format.js";
+import {
+  edit,
+  hasRevision,
+  isSet,
+  MAX_DURATION_MS,
+  not,
+  when,
+  writeJson,
+} from "../../sdk/bullmq/changes.js";
+import { decodeEnvelope, writeChanges } from "../../sdk/bullmq/job-format.js";
 import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
 import { findScheduler, iterationId, schedulerVariable } from "../../sdk/bullmq/schedulers.js";
 import { hasCode } from "../../sdk/bullmq/session.js";
@@ -128,8 +136,8 @@ export class BackendTarget implements Target {
     const id = Number(job.id);
     const isReserved = this.#reservedRanges.some(({ first, last }) => id >= first && id <= last);
     if (this.#isNumericId(job.id) && !isReserved) return leftBehind(NUMBER_TAKEN);
+    if (dueAtMs > Date.now() + MAX_DURATION_MS) return leftBehind("it is due in over ten years");
     try {
-      checkedDelay(dueAtMs - Date.now());
       rankOf(this.#queue, record);
       return undefined;
     } catch (error) {

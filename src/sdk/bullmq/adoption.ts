@@ -11,6 +11,7 @@ import type { Change, TaskRef } from "../../gen/mesh/v1/transaction.js";
 import {
   atEnd,
   awaitingChildren,
+  cappedMs,
   deleteTask,
   edit,
   exists,
@@ -28,14 +29,7 @@ import {
 } from "./changes.js";
 import { Claim } from "./deduplication.js";
 import { countChildren, OUTCOMES, parentageOf } from "./dependencies.js";
-import {
-  checkedDelay,
-  isFinished,
-  type Job,
-  parentOf,
-  priorityOf,
-  writeChanges,
-} from "./job-format.js";
+import { isFinished, type Job, parentOf, priorityOf, writeChanges } from "./job-format.js";
 import type { Adopter, MeshQueue } from "./mesh-queue.js";
 import { draftOf } from "./producer.js";
 
@@ -155,7 +149,7 @@ export class Adoption implements Adopter {
       return current && this.#adoptWithChildren(current, polls + 1);
     }
     if (isWaiting) {
-      const delayMs = task.fence > 0 ? 0 : checkedDelay(envelope.opts.delay ?? 0);
+      const delayMs = task.fence > 0 ? 0 : cappedMs(envelope.opts.delay);
       const placement =
         changes.failure !== undefined || "continues" in changes
           ? atEnd(true)

@@ -51,7 +51,7 @@ import type { MeshQueue } from "./mesh-queue.js";
 import { FLOW_PRODUCER } from "./names.js";
 import { forgetOpenings, openingOf } from "./opening.js";
 import { numberOf } from "./options.js";
-import { checkOwner, redisOf } from "./owner.js";
+import { redisOf } from "./owner.js";
 import { readMetrics } from "./metrics.js";
 import type { OnJobAdded } from "./producer.js";
 import { QueueCalls, type Work } from "./queue-calls.js";
@@ -60,7 +60,7 @@ import { upsertScheduler } from "./scheduler-upserts.js";
 import * as schedulers from "./schedulers.js";
 import { RETRY } from "./session.js";
 import { type FailureFields, type KeepOption, Transitions } from "./transitions.js";
-import { recordWorker } from "./worker-loop.js";
+import { endRunIfRejected, recordWorker } from "./worker-loop.js";
 
 /** A "sibling" backend serves one queue of a flow. It shares the connection of the backend that created it. */
 export type Role = "queue" | "worker" | "events" | "sibling";
@@ -88,6 +88,8 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   readonly #release: (() => Promise<void>) | undefined;
   #consumer: Consumer | undefined;
   #events: EventReader | undefined;
+  /** Set if the worker may not use its queue. */
+  #rejected: Promise<void> | undefined;
 
   constructor(queue: MeshQueue, options: QueueBaseOptions, role: Role) {
     super();
@@ -109,7 +111,7 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   // Connection and names
 
   waitUntilReady(): Promise<void> {
-    if (this.closing !== undefined) return Promise.resolve();
+    if (this.closing !== undefined) return this.#rejected ?? Promise.resolve();
     if (this.#role === "worker") return this.#worker.ready;
     const { session } = this.#queue;
     if (this.#role !== "events") return session.ready();
@@ -128,8 +130,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   setName(name: string): Promise<void> {
     if (this.#role !== "events" || this.closing !== undefined) return Promise.resolve();
     const { lastEventId } = this.#options as QueueEventsOptions;
-    const open = (): Promise<unknown> => checkOwner(this.#queue, "application", this.#calls.redis);
-    this.#events ??= new EventReader(this.#queue, lastEventId, open, this.#emitError);
+    const check = async (): Promise<void> => openingOf(this.#queue, this.#calls.redis).confirm();
+    const confirm = (): Promise<void> => this.#patiently(check, this.#emitError);
+    this.#events ??= new EventReader(this.#queue, lastEventId, confirm, this.#emitError);
     this.#queue.listeners.set(this.#events, name);
     return Promise.resolve();
   }
@@ -710,6 +713,10 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     if (this.#consumer !== undefined) return this.#consumer;
     const claim = async (): Promise<void> => openingOf(this.#queue, this.#calls.redis).claim();
     const admitted = this.#patiently(claim, this.#emitError);
+    admitted.catch(() => {
+      if (this.closing === undefined) this.#rejected = admitted;
+    });
+    endRunIfRejected(this.#options, admitted);
     this.#consumer = new Consumer(this.#queue, this.#options, admitted, this.#emitError);
     this.#consumer.ready
       .then(() => this.closing === undefined && this.#open())

@@ -1,5 +1,6 @@
 // Builders for the conditions and changes of transactions. Every variable of the backend holds JSON, a counter or
 // a link.
+import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import type { TaskState } from "../../gen/mesh/v1/task.js";
 import type {
   Change,
@@ -13,6 +14,14 @@ import type {
   VariableRef,
   VariableTest,
 } from "../../gen/mesh/v1/transaction.js";
+import { numberOf } from "./options.js";
+
+/** Redis accepts any delay or TTL, and the mesh ten years. The margin of a day covers the difference between clocks. */
+export const MAX_DURATION_MS = SUBMISSION_LIMITS.aheadMs - 86_400_000;
+
+export function cappedMs(ms: number | undefined): number {
+  return Math.min(Math.max(0, Math.ceil(numberOf(ms) ?? 0)), MAX_DURATION_MS);
+}
 
 /** Values of an event that only the mesh knows. event-reader.ts fills them in. */
 export const FROM_MESH = { subjectId: null, number: true, result: false } as const;
@@ -94,9 +103,11 @@ export function deleteTask(task: TaskRef, cascades = false): Change {
 export function write(
   variable: VariableRef,
   value?: SetChange["value"],
-  expiry?: Partial<SetChange>,
+  { ttlMs, keepsTtl = false }: Partial<SetChange> = {},
 ): Change {
-  return { kind: { $case: "set", value: { variable, value, keepsTtl: false, ...expiry } } };
+  return {
+    kind: { $case: "set", value: { variable, value, keepsTtl, ttlMs: ttlMs && cappedMs(ttlMs) } },
+  };
 }
 
 /** An undefined value deletes the variable. */
@@ -109,7 +120,9 @@ export function writeJson(variable: VariableRef, value: unknown): Change {
 
 /** @param amount 0 means 1, and is shorter on the wire */
 export function increment({ queue, key }: VariableRef, ttlMs?: number, amount = 0): Change {
-  return { kind: { $case: "increment", value: { queue, key, amount, ttlMs } } };
+  return {
+    kind: { $case: "increment", value: { queue, key, amount, ttlMs: ttlMs && cappedMs(ttlMs) } },
+  };
 }
 
 /** @param subject the task that supplies the values of `FROM_MESH`, other than the number */

@@ -5,6 +5,7 @@ import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { Change, TaskRef, VariableRef } from "../../gen/mesh/v1/transaction.js";
 import {
   atTime,
+  cappedMs,
   deleteTask,
   edit,
   exists,
@@ -24,7 +25,7 @@ import {
   when,
   write,
 } from "./changes.js";
-import { checkedDelay, type Draft, type Job, writeChanges } from "./job-format.js";
+import { type Draft, type Job, writeChanges } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { COUNTER_KEY, keyOf } from "./names.js";
 import { isEnabled, numberOf, textOf } from "./options.js";
@@ -84,7 +85,7 @@ export class Claim {
     submit,
   }: Pick<Draft, "envelope" | "ref" | "submit">): Change[] {
     const notice = JSON.stringify([{ event: "added", jobId: FROM_MESH.subjectId, name }]);
-    const delayMs = checkedDelay(opts.delay ?? 0);
+    const delayMs = cappedMs(opts.delay);
     return [
       deleteTask(this.follower),
       submit(parked({ delayMs, front: isEnabled(opts.lifo), notice })),
@@ -184,7 +185,7 @@ function ruleOf(options: Options, { envelope }: Draft): Rule {
   const isPlain = envelope.hasChildren !== true;
   return {
     id: textOf(options.id),
-    ttlMs: ttl > 0 && !keepLastIfActive ? Math.ceil(ttl) : undefined,
+    ttlMs: ttl > 0 && !keepLastIfActive ? ttl : undefined,
     extend: ttl > 0 && isEnabled(options.extend),
     keepLastIfActive,
     replace: isPlain && isEnabled(options.replace),

@@ -23,7 +23,7 @@ export class EventReader {
    */
   readonly ready: Promise<void>;
   readonly #queue: MeshQueue;
-  readonly #open: () => Promise<unknown>;
+  readonly #confirm: () => Promise<unknown>;
   readonly #onError: (error: Error) => void;
   readonly #afterMs: number;
   readonly #closing = new AbortController();
@@ -37,16 +37,16 @@ export class EventReader {
 
   /**
    * @param lastEventId default: only new events
-   * @param open rejects if the queue belongs to another application
+   * @param confirm rejects if the queue belongs to another application
    */
   constructor(
     queue: MeshQueue,
     lastEventId: string | undefined,
-    open: () => Promise<unknown>,
+    confirm: () => Promise<unknown>,
     onError: (error: Error) => void,
   ) {
     this.#queue = queue;
-    this.#open = open;
+    this.#confirm = confirm;
     this.#onError = onError;
     this.ready = new Promise((resolve) => (this.#onReady = resolve));
     // An ID from Redis starts with a time.
@@ -85,11 +85,13 @@ export class EventReader {
     try {
       const isFirst = this.#steps === undefined;
       const step = (this.#steps ??= this.#watch()).next();
-      const [next] = await Promise.all([step, isFirst && this.#open()]);
+      const [next] = await Promise.all([step, isFirst && this.#confirm()]);
       this.#onReady();
       if (next.done === true) return [];
-      if (next.value.kind === "changes")
+      if (next.value.kind === "changes") {
+        await this.#confirm();
         return next.value.changes.flatMap((change) => this.#entriesOf(change));
+      }
       if (!isFirst)
         this.#onError(new Error("events were missed, because the mesh no longer retains them"));
       for (const resolve of this.#markers.values()) resolve();

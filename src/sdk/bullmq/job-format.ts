@@ -17,7 +17,6 @@ import { invalidField } from "../../rpc/calls/client-errors.js";
 import type { Change, Placement, TaskRef } from "../../gen/mesh/v1/transaction.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import { type JobEvent, variableRef, writeJson } from "./changes.js";
-import { unsupported } from "./errors.js";
 import { keyOf, taskTypeOf } from "./names.js";
 import { numberOf, textOf } from "./options.js";
 
@@ -224,17 +223,6 @@ export function decodeResult(stored = "null"): string {
 /** The unique key of a job that has its own ID. */
 export function jobKeyOf(jobId: string): string {
   return `bullmq:${keyOf(jobId)}`;
-}
-
-/** For a delay that no caller could correct. The margin of a day covers the difference between clocks. */
-export function limitedDelay(delayMs: number): number {
-  return checkedDelay(Math.min(numberOf(delayMs) ?? 0, SUBMISSION_LIMITS.aheadMs - 86_400_000));
-}
-
-export function checkedDelay(delayMs: number): number {
-  if (delayMs >= SUBMISSION_LIMITS.aheadMs)
-    throw unsupported("a delay of over ten years", "use a shorter one");
-  return Math.max(0, Math.ceil(numberOf(delayMs) ?? 0));
 }
 
 /**

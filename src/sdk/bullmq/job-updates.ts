@@ -3,13 +3,22 @@
 import type { JobProgress, RetryOptions } from "bullmq";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { Change, Condition, TaskRef } from "../../gen/mesh/v1/transaction.js";
-import { atEnd, atTime, edit, exists, pushedBack, variableRef, when, write } from "./changes.js";
+import {
+  atEnd,
+  atTime,
+  cappedMs,
+  edit,
+  exists,
+  pushedBack,
+  variableRef,
+  when,
+  write,
+} from "./changes.js";
 import { missingJob, missingParent, notInState } from "./errors.js";
 import {
   attemptsOf,
   CHANGES_PREFIX,
   checkDataSize,
-  checkedDelay,
   encodeEnvelope,
   type Job,
   jsonOf,
@@ -107,7 +116,7 @@ export function changeDelay(
   fromMs: number,
   delay: number,
 ): Promise<void> {
-  const dueAtMs = fromMs + checkedDelay(delay);
+  const dueAtMs = fromMs + cappedMs(delay);
   return changeJob(queue, jobId, "changeDelay", ({ state }, ref) => {
     if (state !== TaskState.DELAYED) throw notInState(jobId, "delayed", "changeDelay");
     return [

@@ -51,7 +51,7 @@ export async function fillWindow(queue: MeshQueue, ttlMs: number): Promise<void>
   const value =
     ttlMs > 0 ? ({ $case: "counter", value: Number.MAX_SAFE_INTEGER } as const) : undefined;
   await queue.transact(
-    [write(queue.variable(WINDOW_KEY), value, { ttlMs: value && Math.ceil(ttlMs) })],
+    [write(queue.variable(WINDOW_KEY), value, { ttlMs: value && ttlMs })],
     {},
     { scope: queue.callerScope },
   );

@@ -58,7 +58,7 @@ function once(work: () => Promise<void>): Step {
   return () => (isDone ? undefined : (running ??= run()));
 }
 
-class Opening {
+export class Opening {
   readonly #queue: MeshQueue;
   readonly #redis: string;
   #isRecorded = false;
@@ -83,13 +83,19 @@ class Opening {
     });
   }
 
-  readonly #check = once(async () => {
-    this.#isRecorded = await checkOwner(this.#queue, "application", this.#redis);
-  });
+  /** Rejects what was just read if another application has taken the queue, which it does before its first write. */
+  confirm(): Promise<void> | undefined {
+    return this.#isRecorded || this.#queue.namespace !== "" ? undefined : this.#check();
+  }
+
+  async #check(): Promise<void> {
+    this.#isRecorded ||= await checkOwner(this.#queue, "application", this.#redis);
+  }
 
   readonly #record = once(async () => {
     await this.#check();
     if (!this.#isRecorded) await recordOwner(this.#queue, "application", this.#redis);
+    this.#isRecorded = true;
   });
 
   readonly #awaitBacklog = once(async () => {

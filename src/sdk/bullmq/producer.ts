@@ -9,6 +9,7 @@ import {
   atEnd,
   atTime,
   awaitingChildren,
+  cappedMs,
   edit,
   exists,
   FROM_MESH,
@@ -31,7 +32,6 @@ import { parentageOf, parentRef } from "./dependencies.js";
 import { missingParent, parentNotReplaceable } from "./errors.js";
 import {
   checkDataSize,
-  checkedDelay,
   type Draft,
   type Envelope,
   ENVELOPE_VERSION,
@@ -73,7 +73,7 @@ export function draftOf(queue: MeshQueue, fields: Envelope, data: string): Draft
   const numbered = id === undefined;
   const taskId = numbered ? taskIds.prefix : newTaskId();
   const request = submissionOf(meshName, taskId, envelope, data, !numbered);
-  const delayMs = checkedDelay(opts.delay ?? 0);
+  const delayMs = cappedMs(opts.delay);
   const dueAtMs = timestamp + delayMs;
   const rank = session.rankOf(opts.priority);
   const parentage = parent && parentageOf(queue, id, parent);
@@ -177,7 +177,7 @@ function releasesOf(jobs: readonly NewJob[]): Change[] {
     if (!mayConflict.has(queue.jobKey(jobId))) return release;
     // As in BullMQ, such a parent waits for its other children, or forever if it has none.
     const unattached = variableRef(parent, UNATTACHED_KEY);
-    const placement = awaitingChildren(checkedDelay(job.opts.delay ?? 0), false);
+    const placement = awaitingChildren(cappedMs(job.opts.delay), false);
     const wait = stopWhen([isSet(unattached)], write(unattached), edit(parent, { placement }));
     return when([], wait, release);
   });

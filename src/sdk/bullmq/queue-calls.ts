@@ -5,7 +5,7 @@ import { connectionClosed } from "./errors.js";
 import type { Job } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { FLOW_PRODUCER } from "./names.js";
-import { openingOf } from "./opening.js";
+import { type Opening, openingOf } from "./opening.js";
 
 export type Work<T> = (queue: MeshQueue) => Promise<T>;
 
@@ -67,7 +67,12 @@ export class QueueCalls {
       for (const { starting } of queue.listeners.keys())
         if (starting !== undefined) waits = Promise.all([waits, starting]);
     }
-    const start = (): Promise<T> => this.#order.run(call, async () => work(queue), waits);
+    const perform = async (): Promise<T> => {
+      const result = await work(queue);
+      if (call.mode === "read" && !isWorker) await this.#opening?.confirm();
+      return result;
+    };
+    const start = (): Promise<T> => this.#order.run(call, perform, waits);
     // A worker's concurrency limits its calls.
     if (isWorker) return start();
     // A call that is not admitted never waits for it.
@@ -118,7 +123,11 @@ export class QueueCalls {
     const queue = this.#queue;
     if (this.#isWorker)
       return purpose === "read" ? undefined : queue.session.clockReady(queue.meshName);
-    // A flow producer opens the queues of each flow instead.
-    return queue.name === FLOW_PRODUCER ? undefined : openingOf(queue, this.redis).open(purpose);
+    return this.#opening?.open(purpose);
+  }
+
+  /** A flow producer opens the queues of each flow instead. */
+  get #opening(): Opening | undefined {
+    return this.#queue.name === FLOW_PRODUCER ? undefined : openingOf(this.#queue, this.redis);
   }
 }

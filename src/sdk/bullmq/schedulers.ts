@@ -5,6 +5,7 @@ import { SCHEDULER_PREFIX } from "../../contract/jobs.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { Change, Condition, VariableRef } from "../../gen/mesh/v1/transaction.js";
 import {
+  cappedMs,
   deleteTask,
   exists,
   hasRevision,
@@ -16,7 +17,7 @@ import {
   write,
   writeJson,
 } from "./changes.js";
-import { isFinished, type Job, limitedDelay } from "./job-format.js";
+import { isFinished, type Job } from "./job-format.js";
 import { type MeshQueue, prefixQuery, type Stored } from "./mesh-queue.js";
 import { COUNTER_KEY, keyOf } from "./names.js";
 import { deferredVariable, standbyVariable } from "./standby.js";
@@ -150,7 +151,7 @@ export function nextJobOf(
 ): readonly Change[] {
   const id = iterationId(scheduler.id, scheduler.nextAtMs);
   const timestamp = Date.now();
-  const opts = { ...options, jobId: id, delay: limitedDelay(scheduler.nextAtMs - timestamp) };
+  const opts = { ...options, jobId: id, delay: cappedMs(scheduler.nextAtMs - timestamp) };
   const envelope = { id, name: scheduler.repeat.name, opts, timestamp, scheduler: scheduler.id };
   return draftOf(queue, envelope, scheduler.data).changes;
 }

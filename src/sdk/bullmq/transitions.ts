@@ -16,6 +16,7 @@ import {
   atEnd,
   atTime,
   awaitingChildren,
+  cappedMs,
   deleteTask,
   edit,
   FROM_MESH,
@@ -46,7 +47,6 @@ import {
   attemptsOf,
   encodeResult,
   jsonOf,
-  limitedDelay,
   parentOf,
   priorityOf,
   writeChanges,
@@ -162,7 +162,7 @@ export class Transitions {
 
   /** @param fields the details of a failure, or undefined if the attempt does not count */
   async delay(fromMs: number, delayMs: number, fields: FailureFields | undefined): Promise<void> {
-    const dueAtMs = fromMs + limitedDelay(delayMs);
+    const dueAtMs = fromMs + cappedMs(delayMs);
     const placement = atTime(this.#queue.session.clock.meshTimeOf(dueAtMs));
     const event = { event: "delayed", jobId: this.held.job.id, delay: dueAtMs };
     const changes = [this.#place(placement), ...writeChanges(this.#ref, { delay: delayMs })];

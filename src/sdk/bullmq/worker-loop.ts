@@ -4,6 +4,9 @@
 
 interface BullmqWorker {
   drained: boolean;
+  readonly closing: Promise<void> | undefined;
+  mainLoop(): Promise<void>;
+  close(force: boolean): Promise<void>;
 }
 
 /** By the options that BullMQ passes to the backend. */
@@ -12,6 +15,22 @@ const WORKERS = new WeakMap<object, unknown>();
 /** @param worker the receiver of the backend factory, or the queue of one of the worker's jobs */
 export function recordWorker(options: object, worker: unknown): void {
   if ((worker as { opts?: unknown } | undefined)?.opts === options) WORKERS.set(options, worker);
+}
+
+/** Closes the worker, and makes `run()` throw. No call of the backend can, because the loop catches every error. */
+export function endRunIfRejected(options: object, admitted: Promise<void>): void {
+  const worker = WORKERS.get(options) as BullmqWorker | undefined;
+  if (worker === undefined) return;
+  const mainLoop = worker.mainLoop.bind(worker);
+  const end = (error: unknown): void => {
+    if (worker.closing !== undefined) return;
+    void worker.close(true);
+    throw error;
+  };
+  worker.mainLoop = () => {
+    const loop = mainLoop();
+    return Promise.race([loop, admitted.then(() => loop, end)]);
+  };
 }
 
 export class WorkerLoop {

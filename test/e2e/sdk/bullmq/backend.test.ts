@@ -148,7 +148,6 @@ describe("only on a mesh", () => {
       (queue) => queue.add("a", {}, { jobId: "x".repeat(4_097) }),
     ],
     ["the option repeat", (queue) => queue.add("a", {}, { repeat: { every: 1_000 } })],
-    ["a delay of over ten years", (queue) => queue.add("a", {}, { delay: 1e12 })],
   ])(
     "%s is rejected with an error that names it, and nothing is stored",
     async ([feature, use]) => {
@@ -158,6 +157,19 @@ describe("only on a mesh", () => {
       expect(await queue.count()).toBe(0);
     },
   );
+
+  test("a time that is passed as a duration is shortened to ten years", async () => {
+    const [queue, ms] = [newMeshApplication("far").queue(), Date.now()];
+    const job = await queue.add("a", {}, { delay: ms, deduplication: { id: "a", ttl: ms } });
+    await job.changeDelay(ms);
+    await queue.rateLimit(ms);
+
+    expect([await job.getState(), await queue.getDeduplicationJobId("a")]).toEqual([
+      "delayed",
+      job.id,
+    ]);
+    expect(Math.round((await queue.getRateLimitTtl()) / (365 * 86_400_000))).toBe(10);
+  });
 
   test("the priority option maps an application's priorities to levels", async () => {
     const app = newMeshApplication("mapped", { priority: (priority) => priority / 100 });

@@ -39,7 +39,8 @@ function application(
   return {
     ran,
     queue: (name: string) => track(new Queue(name, options, backend)),
-    worker: (name: string) => track(new Worker(name, processor, options, backend)),
+    worker: (name: string, autorun = true) =>
+      track(new Worker(name, processor, { ...options, autorun }, backend)),
     events: (name: string) => track(new QueueEvents(name, options, backend)),
     flows: () => track(new FlowProducer(options, backend)),
   };
@@ -110,12 +111,17 @@ test.for([{ db: 1 }, { port: 6380 }, { url: "redis://other" }])(
       .add("job", "first");
 
     const second = application(undefined, { connection });
-    const worker = second.worker(name);
+    const worker = second.worker(name).on("error", () => undefined);
     const errors = await Promise.all(
       [worker, second.events(name)].map((one) => once(one, "error")),
     );
     expect(errors.map(String)).toEqual(errors.map(() => expect.stringMatching(REJECTED) as string));
     for (const call of [
+      () =>
+        second
+          .worker(name, false)
+          .on("error", () => undefined)
+          .run(),
       () => worker.waitUntilReady(),
       () => second.queue(name).add("job", "second"),
       () => second.queue(name).getJobs(),
@@ -123,12 +129,30 @@ test.for([{ db: 1 }, { port: 6380 }, { url: "redis://other" }])(
     ])
       await expect(call()).rejects.toThrow(REJECTED);
 
+    expect(worker.isRunning()).toBe(false);
+
     const same = application("_default", { connection });
     same.worker(name);
     await waitFor("the stored jobs have run", () => same.ran.length === 2);
     expect([same.ran, second.ran]).toEqual([["first", "first"], []]);
   },
 );
+
+test("a reader is rejected once another application has taken the queue", async () => {
+  const other = application("", { connection: { db: 1 } });
+  const [queue, events] = [other.queue("early"), other.events("early")];
+  const seen: unknown[] = [];
+  events.on("added", (event) => seen.push(event));
+  await Promise.all([queue.count(), events.waitUntilReady()]);
+
+  const [error] = await Promise.all([
+    once(events, "error"),
+    application().queue("early").add("job", {}),
+  ]);
+
+  expect([String(error), seen]).toEqual([expect.stringMatching(REJECTED), []]);
+  await expect(queue.getJobs()).rejects.toThrow(REJECTED);
+});
 
 test("of two applications that start together, only one gets the queue", async () => {
   const add = (namespace: string) =>

@@ -60,7 +60,7 @@ def _extended(original: Callable[..., Any], extension: Extension) -> Callable[..
 def _add_consumer(run: Any, channel: Channel, state: Any, queue: str, *_: Any, **__: Any) -> Any:
     # Celery replies with these errors. Later, they would stop the worker.
     channel.count_pending(queue)
-    channel.claim(queue, state.app)
+    channel.claim_for_worker(queue, state.app)
     return run()
 
 

@@ -47,7 +47,9 @@ from ..transport.connection_string import DEFAULT_PORT, SCHEME
 from ..transport.green_threads import wait_for
 from ..validation import (
     CONTROL_CHARACTER,
+    DAY_MS,
     DEFAULT_DATA_LIMIT_BYTES,
+    MAX_AHEAD_MS,
     MAX_LEASE_SECONDS,
     MAX_TYPE_LENGTH,
     MIN_LEASE_SECONDS,
@@ -71,6 +73,8 @@ UNPREFIXED = "taskmesh.unprefixed"
 #: A call carries 16 MiB, whatever `limits.bodyBytes` is.
 MAX_INLINE_BYTES = 16_700_000
 MAX_CACHED_QUEUES = 10_000
+#: A worker holds a task for the rest of a longer delay. The margin covers differing clocks.
+MAX_DELAY_MS = MAX_AHEAD_MS - DAY_MS
 #: Keeps messages and the mesh's other tasks apart, although they can share a queue and a name.
 LABEL = "celery"
 #: The metadata key by which the mesh recognizes a delayed task as a retry.
@@ -112,7 +116,7 @@ celery_worker = CeleryWorker()
 #: Whether a client's token covers a queue.
 _permissions: dict[tuple[Client, str], bool] = {}
 #: The queues that belong to an application of this process.
-_claims: set[tuple[Client, str, ownership.Identity]] = set()
+_claims: set[tuple[Client, str, str, ownership.Identity, bool]] = set()
 
 
 def mesh_name(name: str) -> str:
@@ -164,13 +168,26 @@ class Channel(virtual.Channel):
         """The queue's name in the mesh."""
         return mesh_name(self._transport.key_prefix + queue)
 
-    def claim(self, queue: str, app: Any, task_name: str | None = None) -> None:
-        """:raises RefusedError: if the queue belongs to another Celery application"""
-        if app is None or self._transport.has_key_prefix or queue.endswith(WORKER_DIRECT_SUFFIX):
+    def claim_for_worker(self, queue: str, app: Any) -> None:
+        """Remote control comes second, so that a worker on a foreign queue does not take it."""
+        # Only a client may omit the application's name.
+        name = app.main or "unset"
+        self._claim(queue, app, name)
+        if app.conf.worker_enable_remote_control:
+            self._claim(None, app, name)
+
+    def _claim(self, queue: str | None, app: Any, app_name: str | None) -> None:
+        """:param queue: None for remote control
+        :raises RefusedError: if it belongs to another Celery application
+        """
+        transport = self._transport
+        if transport.key_prefix or (queue or "").endswith(WORKER_DIRECT_SUFFIX):
             return
-        name, identity = self._name_of(queue), ownership.identity_of(app, task_name)
-        if (key := (self._app, name, identity)) not in _claims:
-            ownership.claim(self._store, name, identity)
+        name = transport.control_queue if queue is None else mesh_name(queue)
+        scope = f"{app.conf.control_exchange}.pidbox:" if queue is None else ""
+        claim = name, scope, ownership.identity_of(app, app_name), not transport.has_key_prefix
+        if (key := (self._app, *claim)) not in _claims:
+            ownership.claim(self._store, *claim)
             if len(_claims) >= MAX_CACHED_QUEUES:
                 _claims.clear()
             _claims.add(key)
@@ -293,7 +310,8 @@ class Channel(virtual.Channel):
         """On Redis, workers hold the tasks with an ETA, so those survive while a worker runs."""
         if queue in self._exchanges.local:
             return self._purge(queue)
-        self.claim(queue, _tls.current_app)
+        if app := _tls.current_app:
+            self._claim(queue, app, app.main)
         name, connection = self._name_of(queue), self._app.connection
         listed = connection.read(lambda node: node.cluster.ListWorkers, ListWorkersRequest())
         active = [one for one in connection.run(listed).workers if one.state == WORKER_STATE_ACTIVE]
@@ -357,6 +375,8 @@ class Channel(virtual.Channel):
     def _broadcast(self, exchange: str, routing_key: str, message: Any) -> None:
         self._transport.require_listener()
         is_worker = celery_worker.pid == os.getpid()
+        if not is_worker and exchange.endswith(".pidbox") and (app := ownership.publisher.get()):
+            self._claim(None, app, ownership.name_of(app))
         is_event = is_worker and self._has_events(exchange)
         is_heartbeat = is_event and routing_key == HEARTBEAT_KEY
         wait = HEARTBEAT_WAIT_SHARE * celery_worker.heartbeat_seconds if is_heartbeat else 0
@@ -371,8 +391,9 @@ class Channel(virtual.Channel):
     def _submit(self, queues: Sequence[str], message: Any) -> None:
         if not self._transport.key_prefix:
             message[UNPREFIXED] = True
-        for queue in queues:
-            self.claim(queue, ownership.publisher.get(), str(message["headers"].get("task")))
+        if app := ownership.publisher.get():
+            for queue in queues:
+                self._claim(queue, app, ownership.name_of(app, str(message["headers"].get("task"))))
         names, task_ids = [self._name_of(queue) for queue in queues], task_ids_of(message)
         headers = message["headers"]
         for key in headers.keys() & ("argsrepr", "kwargsrepr"):
@@ -395,7 +416,8 @@ class Channel(virtual.Channel):
             task.requires.append(LABEL)
             if headers.get("retries"):
                 task.metadata[RETRIES] = str(headers["retries"])
-            if (delay_ms := (eta_ms := _eta_ms(headers)) - now_ms()) > 0:
+            eta_ms = min(_eta_ms(headers), now_ms() + MAX_DELAY_MS)
+            if (delay_ms := eta_ms - now_ms()) > 0:
                 # Celery has computed the ETA and the expiry from this machine's clock.
                 task.run_at_ms = self._app.connection.log_clock().log_time_of(eta_ms)
             is_large = len(data) > DEFAULT_DATA_LIMIT_BYTES and not self._fits(task)
@@ -439,7 +461,7 @@ class Channel(virtual.Channel):
             local.wake = self._transport.wake
         else:
             if (worker := celery_worker.controller) and queue in worker.app.amqp.queues:
-                self.claim(queue, worker.app)
+                self.claim_for_worker(queue, worker.app)
             self.receiver.add_queue(queue)
         self._transport.wake()
 
@@ -548,7 +570,7 @@ class Transport(virtual.Transport):
         client.cycle = None
         if client.ssl and not self.app.channels.has_tls:
             raise invalid("broker_use_ssl", "is not supported: set the transport option tls")
-        control_queue = mesh_name(str(settings.get("control_queue", "celery")))
+        self.control_queue = mesh_name(str(settings.get("control_queue", "celery")))
         self.key_prefix: str = bytes_to_str(settings.get("global_keyprefix") or "")
         #: An empty prefix counts, because it says that the processes are one application.
         self.has_key_prefix = settings.get("global_keyprefix") is not None
@@ -556,7 +578,7 @@ class Transport(virtual.Transport):
         self.prefix_label = f"celery-{hashlib.sha256(self.key_prefix.encode()).hexdigest()[:16]}"
         #: Queues without the prefix that another application has turned out to use.
         self.foreign_queues: set[str] = set()
-        self.exchanges = exchanges_of(self.app, control_queue, self.key_prefix)
+        self.exchanges = exchanges_of(self.app, self.control_queue, self.key_prefix)
         self.publish_seconds = (
             PUBLISH_SECONDS if self.app._has_default_timeout else self.app.timeout
         )
