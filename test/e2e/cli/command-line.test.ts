@@ -222,7 +222,7 @@ attempt 1 on n3 (entry 58)
     ]);
     expect([set.code, JSON.parse(set.stdout)]).toEqual([0, queue]);
     expect(requests.at(-1)).toEqual({
-      line: "PUT /queues/mail",
+      line: "PATCH /queues/mail",
       body: { concurrency: 3, rate: { count: 10, perMs: 1_000, burst: 2 } },
     });
 

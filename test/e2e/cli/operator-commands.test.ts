@@ -235,8 +235,8 @@ describe("taskmesh tasks", () => {
   });
 
   test.each([
-    [["retry"], "select tasks with --ids or a filter"],
-    [["--yes"], "--ids, --preview and --yes apply only to retry, cancel, delete and drop"],
+    [["retry"], "select tasks with --ids, a filter"],
+    [["--yes"], "--ids, --all, --preview and --yes apply only to retry, cancel, delete and drop"],
     [["drop", "--limit", "3", "--type", "mail"], "--limit and --oldest apply only to list"],
     [["--from", "yesterday"], "--from yesterday: it"],
   ])("%j sends nothing and reports the error", async (args, message) => {

@@ -55,7 +55,7 @@ afterEach(async () => {
 function buildLaterRelease(): string {
   const root = path.join(folder, "later");
   cpSync(path.join(packageRoot, "dist"), path.join(root, "dist"), { recursive: true });
-  for (const name of ["node_modules", "proto", "src", "package.json"]) {
+  for (const name of ["node_modules", "proto", "src", "package.json", "cluster.config.json"]) {
     symlinkSync(path.join(packageRoot, name), path.join(root, name));
   }
   const chunks = path.join(root, "dist/chunks");
