@@ -1,6 +1,6 @@
 // The password of the Redis that `up` starts. Without one, every user of the machine could bypass authentication.
 import { randomBytes } from "node:crypto";
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { isLoopback } from "../../contract/input/host-port.js";
 import type { Config } from "../../platform/config/schema.js";
@@ -17,6 +17,7 @@ export function chooseRedisPassword(folder: string, { access, tls }: Config): st
   if (existsSync(file)) return readPassword(file);
   if (access.tokensFile === undefined && tls.folder === undefined) return undefined;
   const password = randomBytes(PASSWORD_BYTES).toString("hex");
+  mkdirSync(folder, { recursive: true, mode: 0o700 });
   replaceFile(file, () => `${password}\n`);
   return password;
 }

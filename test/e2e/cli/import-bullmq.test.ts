@@ -61,8 +61,7 @@ const args = (...extraArgs: string[]): string[] => [
   mesh.redis.url,
   "--queue",
   name,
-  "--url",
-  mesh.http.url,
+  ...(extraArgs.includes("--url") ? [] : ["--url", mesh.http.url]),
   ...extraArgs,
 ];
 const skipReasons = (report: ImportReport): string => Object.keys(report.left).sort().join("\n");

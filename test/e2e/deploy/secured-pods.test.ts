@@ -44,6 +44,7 @@ describe("the production pods", () => {
       const settings = {
         TASKMESH_GRPC_PORT: String(port),
         TASKMESH_METRICS_PORT: String(metrics),
+        TASKMESH_WORKER_BUILTIN_TYPES: "true",
       };
       const file = "base/nodes.yaml";
       pods.push(new Pod({ file, secured, name, port, redis: redisAccess, settings }));
