@@ -84,7 +84,7 @@ export async function hostHarness(
   const progress: number[] = [];
   const executor = new Executor({
     slots: 8,
-    handlers: createRegistry(configSchema.parse({}), host),
+    handlers: createRegistry(configSchema.parse({ worker: { builtinTypes: true } }), host),
     places: { thread: threads, host },
     report: (report) => reports.push(report),
     line: (_assignment, line) => lines.push(line),
