@@ -1,5 +1,4 @@
 // The leader's handlers for client calls: submissions, cancellations, retries and cluster administration.
-import { requireSameEvent } from "./repeated-events.js";
 import { QueueError } from "../../contract/errors.js";
 import type { GetAttentionResponse } from "../../gen/mesh/v1/attention.js";
 import {
@@ -23,6 +22,7 @@ import { Attention, type AttentionParts } from "./attention/attention.js";
 import { Audit } from "./audit.js";
 import { BulkChanges } from "./bulk-changes.js";
 import { FamilyChanges } from "./family-changes.js";
+import { requireSameEvent } from "./repeated-events.js";
 import { TaskChanges } from "./task-changes.js";
 import { TaskExplainer } from "./why/task-explainer.js";
 import { problemFrom } from "../../rpc/transport/status.js";

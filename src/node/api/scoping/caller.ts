@@ -1,11 +1,11 @@
 // A caller with scoped access. Tasks in other queues appear not to exist. Naming such a queue explicitly is
 // rejected with an explanation.
-import type { SubmitTaskRequest } from "../../../gen/mesh/v1/task_service.js";
 import { createHash } from "node:crypto";
 import { HIDDEN_PAYLOAD, type QueueScope } from "../../../security/access/grants.js";
 import type { Operation } from "../../../gen/mesh/v1/operation.js";
 import type { Task } from "../../../gen/mesh/v1/task.js";
 import { TaskFilter } from "../../../gen/mesh/v1/task_selection.js";
+import type { SubmitTaskRequest } from "../../../gen/mesh/v1/task_service.js";
 import type { Writer } from "../../../gen/mesh/v1/writer.js";
 import { DEFAULT_QUEUE, isOperationId } from "../../../contract/input/identifiers.js";
 import { QueueError, taskNotFound } from "../../../contract/errors.js";
