@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from billing import tasks as billing
 from conftest import eventually
+from django.core.exceptions import ImproperlyConfigured
 from django.db import connection
 from shop import tasks
 
@@ -99,8 +100,19 @@ def sync(mesh: Any, settings: Any) -> Any:
 def test_projects_with_one_package_name_keep_their_schedules(sync: Any, settings: Any) -> None:
     first = sync(first=tasks.echo, nightly=tasks.cleanup)
     settings.SECRET_KEY = "another project"
-    assert sync(second=tasks.echo, nightly=billing.cleanup) == first | {"second": tasks.echo.name}
+    with pytest.raises(ImproperlyConfigured, match="nightly may belong to another application"):
+        sync(rejected=tasks.echo, nightly=billing.cleanup)
+    assert sync(second=tasks.echo) == first | {"second": tasks.echo.name}
     assert sync() == first
+
+
+def test_a_worker_stops_if_another_application_has_its_schedule(start_worker: Any) -> None:
+    app.schedules.put("nightly", "@yearly", billing.cleanup.name)
+    schedules = {"nightly": {"task": "shop.tasks.cleanup", "schedule": "@daily"}}
+    with start_worker(config={"SCHEDULES": schedules}) as worker:
+        assert worker.process.wait(60) == 1
+        assert "CommandError: the schedule nightly may belong" in worker.log.read_text()
+    assert app.schedules.get("nightly").type == billing.cleanup.name
 
 
 def test_only_its_own_project_deletes_the_schedule_of_a_removed_task(

@@ -56,6 +56,7 @@ describe("the production Redis", { timeout: 3 * TIMEOUT_MS }, () => {
       ...{ TASKMESH_NODES_HOST: "0.0.0.0", TASKMESH_NODES_ADVERTISE_HOST: "node-0" },
       // One node is enough to test the connection to Redis.
       ...{ TASKMESH_NODES: "1", TASKMESH_NODES_VOTERS: "1" },
+      TASKMESH_WORKER_BUILTIN_TYPES: "true",
     });
     network.start("gateway", [process.execPath, cliEntry, "gateway"], settings);
   }, 120_000);

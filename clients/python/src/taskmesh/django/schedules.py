@@ -129,6 +129,7 @@ def _digest(text: str) -> str:
 async def sync_schedules() -> None:
     """Logs and skips an invalid entry, whose stored version keeps running.
 
+    :raises ImproperlyConfigured: before any change, if another application has an entry's name
     :raises TaskmeshError: if the mesh is unavailable, or rejects the listing
     """
     project = Project.current()
@@ -136,11 +137,12 @@ async def sync_schedules() -> None:
     stored = {one.name: one async for one in app.schedules.list()}
     specs: dict[str, ScheduleSpec] = {}
     for name, spec in declared.items():
-        if name not in stored or project.may_replace(stored[name], spec):
-            specs[name] = project.mark(spec)
-        else:
-            remedy = "rename the entry, or delete the stored schedule"
-            problems.append(f"the name {name} may belong to another application; {remedy}")
+        if name in stored and not project.may_replace(stored[name], spec):
+            raise ImproperlyConfigured(
+                f"the schedule {name} may belong to another application; rename its entry in "
+                "TASKMESH['SCHEDULES'], or delete the stored schedule"
+            )
+        specs[name] = project.mark(spec)
     count = 0
     for name, spec in specs.items():
         put = partial(

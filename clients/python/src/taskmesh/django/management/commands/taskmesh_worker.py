@@ -10,6 +10,7 @@ from collections.abc import Coroutine
 from typing import Any
 
 from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import BaseCommand, CommandError
 from django.db import connections
 from django.utils import autoreload
@@ -100,6 +101,8 @@ async def _serve(worker: Worker, work: Coroutine[Any, Any, None]) -> None:
         await work
     finally:
         syncing.cancel()
+    if syncing.done():
+        syncing.result()
 
 
 async def _sync_schedules(worker: Worker) -> None:
@@ -110,6 +113,10 @@ async def _sync_schedules(worker: Worker) -> None:
     while True:
         try:
             return await sync_schedules()
+        except ImproperlyConfigured as error:
+            # Otherwise the deploy would succeed, and the schedule would never run.
+            worker.stop()
+            raise CommandError(str(error)) from error
         except Exception as error:
             if not is_temporary(error):
                 logger.exception("the schedules were not synced")
