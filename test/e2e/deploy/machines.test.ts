@@ -25,6 +25,7 @@ const FIRST_CONFIG = JSON.stringify({
   gateway: { host: "10.0.0.1", clients: "certified" },
   metrics: { host: "10.0.0.1", port: 9464 },
   tls: { folder: "certs" },
+  worker: { builtinTypes: true },
 });
 
 /** The `redis` section that the deployment guide gives for the move to `server`. */
