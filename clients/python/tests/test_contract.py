@@ -102,7 +102,7 @@ def test_every_submission_field_has_an_option() -> None:
         "detached",
         "within",
     }
-    without_option |= {"accepts_unknown_type", "matches_finished", "large_data"}
+    without_option |= {"accepts_unknown_type", "declares_queue", "matches_finished", "large_data"}
     assert sent == wire_fields - without_option
 
 

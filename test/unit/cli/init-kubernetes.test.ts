@@ -144,7 +144,7 @@ test.each([
   [AGAIN, "requires --image"],
   [["--kubernetes", "Queue"], "expected a namespace"],
   [[...NEW, "--replicas", "2"], "use 1, 3 or 5"],
-  [[...NEW, "--image", "https://example.com/x"], "expected an image"],
+  [[...AGAIN, "--image", "https://example.com/x"], "expected an image"],
   [[...NEW, "--mesh", "1st"], "starting with a letter"],
   [[...NEW, "--new-admin"], "helm get values"],
 ])("%j is rejected, and writes nothing", async (args, message) => {
