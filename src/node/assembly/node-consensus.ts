@@ -82,11 +82,7 @@ export function createConsensus(
 ): Consensus {
   const { config, meshId, registry, logger, storage, redis, links: localLinks } = parts;
   const channel = parts.access.channel();
-  const machine = new QueueMachine(
-    new QueueSnapshots({ dump: redis.dump, storage, appliedWatch: redis.appliedWatch }),
-    (reason) => logger.error({ reason }, "the log is inconsistent"),
-  );
-  machine.cacheDefinitionsFrom(recentEntriesStart(storage));
+  const machine = createMachine(parts);
   const incarnations = new Incarnations();
   const addresses = new NodeAddresses({
     ...{ meshId, incarnations },
@@ -165,6 +161,16 @@ export function createConsensus(
     knownNodes: () => addresses.all(),
   };
   return consensus;
+}
+
+function createMachine({ logger, storage, redis }: NodeParts): QueueMachine {
+  const machine = new QueueMachine(
+    new QueueSnapshots({ dump: redis.dump, storage, appliedWatch: redis.appliedWatch }),
+    (reason) => logger.error({ reason }, "the log is inconsistent"),
+  );
+  machine.cacheDefinitionsFrom(recentEntriesStart(storage));
+  redis.types = machine.types;
+  return machine;
 }
 
 function createRestore(

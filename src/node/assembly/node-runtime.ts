@@ -71,7 +71,6 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const reporter = createEventReporter(parts, () => consensus.raft);
   const consensus: Consensus = createConsensus(parts, { stalls, reporter });
   const { raft, leadership, machine, fitness } = consensus;
-  parts.redis.types = machine.types;
   const feed = new TaskFeed();
   const { events, reads } = createReads(consensus, feed);
   const access = handlerAccess(reads, () => server, fitness.failover?.clock);
