@@ -236,6 +236,7 @@ def test_an_expiry_ignores_the_offset_of_the_clock(
     time_ns = time.time_ns
     monkeypatch.setattr(time, "time_ns", lambda: time_ns() + hours * 3_600 * 10**9)
     with mesh.run(app):
-        result = echo.apply_async(expires=expires)
+        # The delay exceeds the error of the worker's estimate of the mesh's time.
+        result = echo.apply_async(countdown=1, expires=expires)
         result.handle.wait(60)
         assert result.state == state

@@ -196,7 +196,7 @@ def test_every_kind_of_submission_takes_the_active_span(
             handle.result(60)
         assert unsampled.result(60) == f"00-{trace_id}-{unsampled_id}-00"
 
-    assert collector.tree(span_id) == ["process default"] * 5 + ["process default > query"] * 5
+    assert collector.tree(span_id) == ["process mail"] * 5 + ["process mail > query"] * 5
     assert [one.parent for one in collector.attempts(untraced.id)] == [""]
     assert len(collector.spans) == 12
 

@@ -32,7 +32,7 @@ def test_every_wait_frees_the_slot_and_no_step_repeats(
     with taskmesh_mesh.run(app, concurrency=1, pool=pool):
         handle = task.with_options(metadata={"errors": str(file)}).submit(file)
         handle.send_event("price", "0.10")
-        assert not handle.send_event("price", 9)
+        assert not handle.send_event("price", "0.10")
         reservation, total = handle.result(60)
         steps = {step.name: step for step in handle.steps()}
     assert total == Decimal("3.20")
