@@ -22,7 +22,7 @@ type TaskKind = { readonly type: string; readonly requires: readonly string[] };
 
 /** Precedes the queue's name in the type of a BullMQ job. */
 export const BULLMQ_TYPE_PREFIX = "bullmq:";
-/** Release 0.2 scheduled a waiting BullMQ parent further ahead than this. */
+/** An unlisted BullMQ parent that waits is scheduled further ahead than this. See sdk/bullmq/old-format.ts. */
 export const PARENT_DELAY_MS = 3_285 * 86_400_000;
 /** The metadata key of a task that continues a job after this many failed attempts elsewhere. */
 export const RETRIES_KEY = "taskmesh.retries";
@@ -97,8 +97,8 @@ export function withJobData(task: TaskKind & Pick<Task, "data">, jobData: string
 }
 
 /**
- * The task's data after an edit of its `data`. Programs written for release 0.2 send an envelope, whose omitted
- * fields keep their values. Anything else is the job's own data.
+ * The task's data after an edit of its `data`. The omitted fields of an envelope
+ * keep their values. Anything else is the job's own data.
  * @param edit valid JSON text
  * @throws QueueError "invalid_field"
  */

@@ -68,7 +68,7 @@ export async function importAll(url: string, flags: Flags): Promise<void> {
     const queues = await withProgress("finding queues", () =>
       survey(endpoints, follow, printError),
     );
-    await requireCapacity(endpoints, queues, options.config);
+    requireCapacity(queues, options.config);
     if (dryRun === true) return new Tally().report(queues);
     const importer = new Importer(endpoints, follow);
     return showingProgress(endpoints, importer, async () => {

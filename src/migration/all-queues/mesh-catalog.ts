@@ -14,7 +14,7 @@ const PAGE_SIZE = 1_000;
 interface MeshQueues {
   /** The prefix and name of each selected queue. */
   readonly keys: readonly string[];
-  /** The mesh's names of the queues that an earlier release has named with a digest, and that Redis lacks. */
+  /** The mesh's names of the queues whose name has a digest, and that neither side has recorded. */
   readonly unnamed: readonly string[];
 }
 
@@ -24,7 +24,7 @@ export async function findMeshQueues(endpoints: Endpoints): Promise<MeshQueues> 
   const inRedis = new Map(redisKeys.map((key) => [endpoints.meshQueue(key).meshName, key]));
   const scope = scopeOf(endpoints.selection.namespace);
   const [found, unnamed] = [[] as string[], [] as string[]];
-  // Before mesh version 8, a queue that has only variables is not listed.
+  // The list can lack a queue that has only variables.
   for (const name of new Set([...(await listNames(endpoints)), ...inRedis.keys()])) {
     const queue = openQueue(endpoints.session, name);
     const recorded = (await queue.read<string>(queue.variable(NAME_KEY)))?.value;

@@ -1,5 +1,4 @@
 // The checks before an import of all queues.
-import { VERSION_7 } from "../../contract/input/mesh-versions.js";
 import type { Config } from "../../platform/config/schema.js";
 import { ExitError } from "../../tooling/exit.js";
 import { requireOwner } from "../mesh/mesh-settings.js";
@@ -27,14 +26,7 @@ export async function survey(
 }
 
 /** @param config approximates the mesh's settings, which the nodes do not expose */
-export async function requireCapacity(
-  { session }: Endpoints,
-  queues: readonly QueueCounts[],
-  { retention }: Config,
-): Promise<void> {
-  const { version } = await session.call("getCluster", { withoutCounts: true });
-  if (version < VERSION_7)
-    throw new ExitError(`--all requires mesh version ${VERSION_7}: upgrade and start every node`);
+export function requireCapacity(queues: readonly QueueCounts[], { retention }: Config): void {
   for (const [state, rule] of [
     ["completed", "completed"],
     ["failed", "dead"],

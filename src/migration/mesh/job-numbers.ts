@@ -1,13 +1,9 @@
 // Keeps the numeric IDs of imported jobs apart from those that the mesh gives to new jobs.
 import type { JobJson } from "bullmq";
 import { TaskState } from "../../gen/mesh/v1/task.js";
-import type { Change } from "../../gen/mesh/v1/transaction.js";
-import { hasRevision, write, writeJson } from "../../sdk/bullmq/changes.js";
+import { hasRevision, write } from "../../sdk/bullmq/changes.js";
 import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
 import { COUNTER_KEY } from "../../sdk/bullmq/names.js";
-
-/** Lets a later import distinguish numbers reserved by earlier imports from the application's. */
-export const RESERVED_KEY = "imported-ids";
 
 /** The mesh has never used the numbers in (after, last], and never will. */
 interface Reservation {
@@ -50,41 +46,13 @@ export class JobNumbers {
   }
 }
 
-export interface NumberRange {
-  readonly first: number;
-  readonly last: number;
-}
-
-/**
- * Raises the counter to `last`, and returns the numbers that copies of one queue may use. Any other number may belong
- * to a producer, even if it has no job yet: importing it would make the mesh drop that job as a duplicate.
- */
-export async function reserveRanges(
-  queue: MeshQueue,
-  last: number,
-  isDryRun: boolean,
-): Promise<NumberRange[]> {
-  const variable = queue.variable(RESERVED_KEY);
-  const read = async () => (await queue.read<NumberRange[]>(variable))?.value ?? [];
-  const extend = async (after = 0) => [...(await read()), { first: after + 1, last }];
-  if (isDryRun) return extend((await queue.read<number>(queue.variable(COUNTER_KEY)))?.value);
-  await raiseCounter(queue, last, async (after) => writeJson(variable, await extend(after)));
-  return read();
-}
-
-/** @param record returns a change that is applied together with the raise */
-async function raiseCounter(
-  queue: MeshQueue,
-  last: number,
-  record?: (after: number) => Promise<Change>,
-): Promise<Reservation> {
+async function raiseCounter(queue: MeshQueue, last: number): Promise<Reservation> {
   const counter = queue.variable(COUNTER_KEY);
   for (;;) {
     const stored = await queue.read<number>(counter);
     const after = stored?.value ?? 0;
     if (after >= last) return { after, last: after };
     const changes = [write(counter, { $case: "counter", value: last })];
-    if (record !== undefined) changes.push(await record(after));
     const conditions = [hasRevision(counter, stored?.revision)];
     if ((await queue.transact(changes, { conditions })).applied) return { after, last };
   }

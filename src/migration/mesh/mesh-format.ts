@@ -49,10 +49,12 @@ import {
 import type { MeshQueue } from "../../sdk/bullmq/mesh-queue.js";
 import { keyOf } from "../../sdk/bullmq/names.js";
 import { checkOptions, numberOf } from "../../sdk/bullmq/options.js";
-import { NO_TASK_ID } from "../../sdk/bullmq/producer.js";
 import { schedulerVariable } from "../../sdk/bullmq/schedulers.js";
 import { IMPORT_PREFIX, standbyVariable } from "../../sdk/bullmq/standby.js";
 import { type Children, hasFinished, type Item, type JobRecord } from "../model/records.js";
+
+const COPIED_PREFIX = `${IMPORT_PREFIX}copied/`;
+const COPIED_TTL_MS = 86_400_000;
 
 const newTaskId = createTaskIdGenerator();
 
@@ -72,7 +74,7 @@ export interface Exits {
  */
 export function changesOf(
   queue: MeshQueue,
-  { record, scheduler, turnOf }: Item,
+  { record, scheduler, turnOf, copyKey }: Item,
   mayExist: boolean,
   { duplicateTag, removedTag, onMissingParent }: Exits,
 ): Change[] {
@@ -80,6 +82,8 @@ export function changesOf(
     return [edit(inState(queue.jobRef(turnOf), TaskState.PENDING), { placement: atEnd(false) })];
   const duplicate = report(duplicateTag);
   const steps: Change[] = [];
+  const copied = copyKey === undefined ? undefined : queue.variable(COPIED_PREFIX + keyOf(copyKey));
+  if (copied !== undefined) steps.push(stopWhen([isSet(copied)], duplicate));
   const parent = record?.blocksParent === true ? parentOf(queue, record.job) : undefined;
   const parentQueue = parent && queue.qualifiedSibling(parent.queueKey);
   const arrival = parent && parentQueue ? arrivalOf(parentQueue, parent.id) : [];
@@ -123,6 +127,8 @@ export function changesOf(
       : [];
     steps.push(stopWhen([exists(existing)], duplicate, ...attach, ...arrival));
   }
+  if (copied !== undefined)
+    steps.push(write(copied, { $case: "text", value: "true" }, { ttlMs: COPIED_TTL_MS }));
   const isConditional = steps.length > 0;
   const all = steps.concat(jobChangesOf(queue, record), arrival);
   // The branch limits how far an exit skips.
@@ -187,7 +193,7 @@ function jobChangesOf(queue: MeshQueue, record: JobRecord): Change[] {
 }
 
 /** Gives the job its deduplication ID, unless another job in the mesh holds it. */
-export function claimOf(queue: MeshQueue, { job, claim }: JobRecord, ref: TaskRef): Change[] {
+function claimOf(queue: MeshQueue, { job, claim }: JobRecord, ref: TaskRef): Change[] {
   if (claim === undefined) return [];
   const own = new Claim(queue, job.deduplicationId ?? "");
   const ttlMs = claim.ttlMs === undefined ? undefined : Math.max(1, claim.ttlMs);
@@ -211,7 +217,7 @@ function draftOf(
   return { envelope, ref: queue.taskRef(request.id), submit };
 }
 
-export function envelopeOf(queue: MeshQueue, job: JobJson): Envelope {
+function envelopeOf(queue: MeshQueue, job: JobJson): Envelope {
   const { id, name, opts, timestamp, processedOn, processedBy, failedReason, stacktrace } = job;
   const { attemptsMade: made, attemptsStarted: started, stalledCounter } = job;
   const hasRun = [processedOn, failedReason, stacktrace, made, started].some(Boolean);
@@ -227,26 +233,19 @@ export function envelopeOf(queue: MeshQueue, job: JobJson): Envelope {
   };
 }
 
-export function requestOf(queue: MeshQueue, job: JobJson, envelope: Envelope): SubmitTaskRequest {
+function requestOf(queue: MeshQueue, job: JobJson, envelope: Envelope): SubmitTaskRequest {
   const numberedId = queue.taskIds.taskIdOf(job.id);
   const isKeyed = numberedId === undefined;
   return submissionOf(queue.meshName, numberedId ?? newTaskId(), envelope, job.data, isKeyed);
 }
 
-export function rankOf(queue: MeshQueue, { state, job }: JobRecord): number {
+function rankOf(queue: MeshQueue, { state, job }: JobRecord): number {
   // BullMQ can put a job that has a priority on the wait list, such as one that has stalled.
   return queue.session.rankOf(state === "waiting" ? 0 : job.priority);
 }
 
 function parentOf(queue: MeshQueue, { parent }: JobJson): Parent | undefined {
-  return (
-    parent && {
-      ...parent,
-      id: String(parent.id),
-      childQueueKey: queue.qualifiedName,
-      taskId: NO_TASK_ID,
-    }
-  );
+  return parent && { ...parent, id: String(parent.id), childQueueKey: queue.qualifiedName };
 }
 
 function placementOf(
@@ -287,7 +286,7 @@ function finishedPlacementOf(
 }
 
 /** BullMQ changes these in the job's hash, and leaves its options as they were. */
-export function laterChangesOf({ job, state }: JobRecord): JobChanges {
+function laterChangesOf({ job, state }: JobRecord): JobChanges {
   const { opts, progress, delay = 0, priority = 0, deferredFailure } = job;
   const usesDelay = state === "delayed" || state === "waiting-children";
   return {

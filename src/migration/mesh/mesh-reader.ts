@@ -14,6 +14,7 @@ import {
 import { MAX_KEPT_LINES, readTaskLog } from "../../sdk/bullmq/job-logs.js";
 import { countJobs } from "../../sdk/bullmq/listing.js";
 import { type MeshQueue, prefixQuery } from "../../sdk/bullmq/mesh-queue.js";
+import { convertQueue } from "../../sdk/bullmq/opening.js";
 import {
   type Children,
   type Counts,
@@ -22,7 +23,9 @@ import {
   STATES,
 } from "../model/records.js";
 
+/** Converts the queue first, so that neither the counts nor an export miss a job. */
 export async function countsOf(queue: MeshQueue): Promise<Counts> {
+  await convertQueue(queue);
   const [schedulers, ...jobs] = await countJobs(queue, ["repeat", ...STATES]);
   return {
     ...Object.fromEntries(STATES.map((state, at) => [state, jobs[at]])),

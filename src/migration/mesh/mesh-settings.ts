@@ -1,7 +1,6 @@
 // Moves the state of a queue, apart from its jobs and schedulers, into and out of the mesh.
 import { isDeepStrictEqual } from "node:util";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
-import { claimFor } from "../../sdk/bullmq/adoption.js";
 import { isSet, not, when, write, writeJson } from "../../sdk/bullmq/changes.js";
 import { Claim, CLAIM_PREFIX, FOLLOWER_PREFIX } from "../../sdk/bullmq/deduplication.js";
 import { WINDOW_KEY } from "../../sdk/bullmq/limiter.js";
@@ -9,6 +8,7 @@ import { type MeshQueue, prefixQuery } from "../../sdk/bullmq/mesh-queue.js";
 import { METRICS_PREFIX, readSeries } from "../../sdk/bullmq/metrics.js";
 import { COUNTER_KEY, NAME_KEY } from "../../sdk/bullmq/names.js";
 import { checkOwner, OWNER_KEYS, recordOwner } from "../../sdk/bullmq/owner.js";
+import { claimFor } from "../../sdk/bullmq/producer.js";
 import {
   leaveSharedQueue,
   readMeta,
@@ -20,7 +20,6 @@ import { IMPORT_PREFIX } from "../../sdk/bullmq/standby.js";
 import type { QueryResult } from "../../gen/mesh/v1/query.js";
 import type { Variable } from "../../gen/mesh/v1/variable.js";
 import { ExitError } from "../../tooling/exit.js";
-import { RESERVED_KEY } from "./job-numbers.js";
 import {
   type LooseClaim,
   METRIC_OUTCOMES,
@@ -33,6 +32,8 @@ import {
 const IMPORTED_KEY = `${IMPORT_PREFIX}settings`;
 /** The queue's record from before an export paused it. */
 const EXPORTING_KEY = "exporting";
+/** An import of release 0.6 writes it. */
+const RESERVED_KEY = "imported-ids";
 const LIMIT_FIELDS = [["concurrency"], ["max", "duration"]] as const;
 
 /**

@@ -49,6 +49,8 @@ export interface Item {
   readonly scheduler?: Scheduler | undefined;
   /** Instead: the ID of a waiting job that has moved ahead of its children, and now takes its place in the queue. */
   readonly turnOf?: string | undefined;
+  /** Identifies a job whose original can stay in Redis. For a day, it is a duplicate even if its copy is gone. */
+  readonly copyKey?: string | undefined;
 }
 
 /** A deduplication ID whose TTL outlasts its job. */

@@ -6,6 +6,7 @@ import type { MeshQueue } from "./mesh-queue.js";
 import { openingOf } from "./opening.js";
 import { addJobs, type NewJob, type OnJobAdded, outsideParentsOf } from "./producer.js";
 import type { QueueCalls } from "./queue-calls.js";
+import { findListedJob } from "./unlisted-tasks.js";
 import { restoredVersion } from "./version5/layer.js";
 
 export type Entry = Omit<NewJob, "queue">;
@@ -53,16 +54,14 @@ export class Additions {
   ): Promise<(string | Error)[]> {
     if (this.#calls.isClosed) return Promise.reject(connectionClosed());
     const [first] = jobs;
-    // What an earlier release has stored must be converted before a transaction can rely on it.
-    const conversions: unknown[] = outsideParentsOf(jobs).map(async ([queue, id]) => {
+    // A child needs a listed parent.
+    const preparations: unknown[] = outsideParentsOf(jobs).map(async ([queue, id]) => {
       await openingOf(queue, this.#calls.redis).open("read");
-      return queue.findJob(id);
+      return findListedJob(queue, id);
     });
-    for (const { queue, job } of jobs) {
-      const claims = job.opts.deduplication && queue.adoption.claimsReady();
-      if (claims !== undefined) conversions.push(claims);
-      const opening = isFlow ? openingOf(queue, this.#calls.redis).open("write") : undefined;
-      if (opening !== undefined) conversions.push(opening);
+    for (const { queue } of isFlow ? jobs : []) {
+      const opening = openingOf(queue, this.#calls.redis).open("write");
+      if (opening !== undefined) preparations.push(opening);
     }
     const isAlone =
       jobs.length === 1 &&
@@ -85,7 +84,7 @@ export class Additions {
         });
         added.then(letOthersPass, letOthersPass);
       });
-    const ready = conversions.length > 0 ? Promise.all(conversions) : undefined;
+    const ready = preparations.length > 0 ? Promise.all(preparations) : undefined;
     return this.#calls.run(call, add, ready).then(() => added);
   }
 }

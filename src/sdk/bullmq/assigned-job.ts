@@ -1,7 +1,6 @@
 // Builds the job that a worker is about to start, from its assignment and from what is stored with its task.
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
-import { hasOldParent } from "./adoption.js";
 import { exists } from "./changes.js";
 import { failedChildOf } from "./dependencies.js";
 import type { Holder, StoredState } from "./held-job.js";
@@ -16,6 +15,8 @@ import {
   writeChanges,
 } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
+import { convertJob, hasOldParent } from "./old-format.js";
+import { findListedJob } from "./unlisted-tasks.js";
 import { attemptScope } from "./writer-scopes.js";
 
 /** Half of the attempts that a task's history keeps. */
@@ -43,10 +44,13 @@ export async function readStoredState(
   { options: { maxStalledCount = 1 }, scope }: Holder,
 ): Promise<StoredState> {
   const ref = queue.taskRef(taskId);
-  const [job, failedChild] = await Promise.all([queue.findJob(ref), failedChildOf(queue, ref)]);
+  const [job, failedChild] = await Promise.all([
+    findListedJob(queue, ref),
+    failedChildOf(queue, ref),
+  ]);
   if (job?.task.fence !== fence)
     throw new Error(`task ${taskId} is no longer assigned to this worker`);
-  if (hasOldParent(job)) await queue.adoption.adopt(job);
+  if (hasOldParent(job)) await convertJob(queue, job);
   const stalls = stallsOf(job).slice(-MAX_SAVED_STALLS);
   if (job.task.history.length >= LONG_HISTORY && stalls.at(-1) !== job.changes.stalls?.at(-1))
     await queue.transact(

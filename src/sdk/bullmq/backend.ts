@@ -440,12 +440,12 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   // Deduplication
 
   getDeduplicationJobId(id: string): Promise<string | null> {
-    return this.#calls.run({ mode: "read" }, (queue) => ownerIdOf(queue, id), this.#claimsReady());
+    return this.#calls.read(undefined, (queue) => ownerIdOf(queue, id));
   }
 
   removeDeduplicationKey(id: string, jobId?: string): Promise<number> {
     const release: Work<boolean> = (queue) => releaseId(queue, id, jobId);
-    return this.#calls.run({ mode: "send" }, release, this.#claimsReady()).then(Number);
+    return this.#calls.run({ mode: "send" }, release).then(Number);
   }
 
   deleteDeduplicationKey(id: string): Promise<number> {
@@ -716,7 +716,9 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
     admitted.catch(() => {
       if (this.closing === undefined) this.#rejected = admitted;
     });
-    endRunIfRejected(this.#options, admitted);
+    endRunIfRejected(this.#options, admitted, (error) => {
+      if (this.closing === undefined) this.#emitError(error);
+    });
     this.#consumer = new Consumer(this.#queue, this.#options, admitted, this.#emitError);
     this.#consumer.ready
       .then(() => this.closing === undefined && this.#open())
@@ -743,10 +745,6 @@ export class TaskmeshBackend extends EventEmitter implements IQueueBackend {
   readonly #emitError = (error: Error): void => {
     if (this.listenerCount("error") > 0) this.emit("error", error);
   };
-
-  #claimsReady(): Promise<void> | undefined {
-    return this.closing === undefined ? this.#queue.adoption.claimsReady() : undefined;
-  }
 
   #job(id: string | number): Promise<Job | undefined> {
     return this.#calls.read(String(id), (queue) => queue.findJob(String(id)));

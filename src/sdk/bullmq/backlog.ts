@@ -63,15 +63,9 @@ export class Backlog {
   }
 
   /** Records what the verdict on an attempt's end has reported, and returns whether a successor is expected. */
-  recordEnd({ lane, assignment, outlook, leftBacklog }: Attempt, slots: number): boolean {
-    // An older leader reports no outlook. With one slot, no other job can be on its way.
-    const lastFence =
-      outlook?.lastFence ?? (slots === 1 && leftBacklog === false ? assignment.fence : undefined);
-    if (lastFence !== undefined)
-      lane.outlook.recordVerdict({
-        lastFence,
-        drained: outlook?.drained === true || leftBacklog === false,
-      });
+  recordEnd({ lane, outlook, leftBacklog }: Attempt): boolean {
+    if (outlook !== undefined)
+      lane.outlook.recordVerdict({ ...outlook, drained: outlook.drained || leftBacklog === false });
     this.#isExpected =
       leftBacklog ?? (outlook ? lane.outlook.next !== "drained" : this.#isExpected);
     return this.#isExpected;

@@ -94,10 +94,6 @@ export class Consumer implements Holder {
     this.#loop = new WorkerLoop(options);
     const { attached } = this.#intake;
     this.ready = Promise.race([attached, admitted.then(() => attached)]);
-    // Jobs that an earlier release stored are ordered and counted only once they are adopted.
-    this.ready
-      .then(() => queue.adoption.withAllJobs(() => Promise.resolve()))
-      .catch(() => undefined);
     const everyMs = options.skipStalledCheck ? lockMs : Math.min(lockDuration, stalledInterval);
     this.#stopLockChecks = repeatTogether(() => this.#checkLocks(), everyMs || MIN_LEASE_MS);
   }
@@ -179,7 +175,7 @@ export class Consumer implements Holder {
         fetched[0] === null && fetched[2] === 0 ? undefined : fetched,
       );
     const intake = this.#intake;
-    const hasSuccessor = this.#backlog.recordEnd(ended, this.concurrency);
+    const hasSuccessor = this.#backlog.recordEnd(ended);
     const attempt = hasSuccessor || intake.hasTask ? await this.#startSuccessor() : undefined;
     if (attempt === undefined) intake.pauseUnlessPulled();
     return attempt && this.#begin(attempt, token);

@@ -232,7 +232,7 @@ export function addDeduplicated(
     ...checks,
     ...claims.map((claim) => claim.removeDelayedOwner(draft, rule)),
     ...draft.changes,
-    // The job takes over the claim that has the remaining TTL. Release 0.3 may have set both.
+    // The job takes over the claim that has the remaining TTL. Stored data can have both.
     ...twins.flatMap((twin) => [
       stopWhen([isSet(twin.variable), not(isSet(own.variable))], takeOver(twin)),
       write(twin.variable),

@@ -1,6 +1,6 @@
 // The errors that BullMQ's own backends throw. Applications match on their codes and messages, so these must be
 // identical.
-import { tooLargeRule } from "../../contract/input/value-limits.js";
+import { MAX_VALUE_BYTES, tooLargeRule } from "../../contract/input/value-limits.js";
 
 function errorWithCode(code: number, message: string): Error {
   return Object.assign(new Error(message), { code });
@@ -68,7 +68,7 @@ export function unsupported(feature: string, remedy: string): Error {
 }
 
 /** BullMQ does not retry an error of this name. Another run would only repeat the job's effects. */
-export function resultTooLarge(jobId: string, bytes: number, maxBytes: number): Error {
-  const error = new Error(`the result of job ${jobId} ${tooLargeRule(bytes, maxBytes)}`);
+export function resultTooLarge(jobId: string, bytes: number): Error {
+  const error = new Error(`the result of job ${jobId} ${tooLargeRule(bytes, MAX_VALUE_BYTES)}`);
   return Object.assign(error, { name: "UnrecoverableError" });
 }

@@ -146,7 +146,7 @@ export class EventReader {
   }
 }
 
-/** Ignores an invalid notice, because other clients can publish any text. Release 0.2 published single events. */
+/** Ignores an invalid notice, because other clients can publish any text. */
 function eventsOfNotice(text: string): JobEvent[] {
   try {
     return [JSON.parse(text) as JobEvent | null]

@@ -1,7 +1,6 @@
 // Creates a backend for each BullMQ object. Those of one factory share a connection while any is open.
 import type { BackendFactory } from "bullmq";
 import { type Rule, validateOptions } from "../../rpc/calls/option-rules.js";
-import { Adoption } from "./adoption.js";
 import { TaskmeshBackend } from "./backend.js";
 import { createRedisBackend } from "./copies.js";
 import { MeshQueue } from "./mesh-queue.js";
@@ -35,14 +34,7 @@ export function openQueue(
   if (known !== undefined) return known;
   const sibling = (otherName: string, otherPrefix?: string): MeshQueue =>
     openQueue(session, otherName, otherPrefix, namespace);
-  const queue = new MeshQueue(
-    session,
-    name,
-    prefix,
-    sibling,
-    (one) => new Adoption(one),
-    namespace,
-  );
+  const queue = new MeshQueue(session, name, prefix, sibling, namespace);
   QUEUES.set(session, queues.set(key, new WeakRef(queue)));
   COLLECTED.register(queue, { queues, key });
   return queue;

@@ -4,6 +4,7 @@ import type { JobJson, JobProgress, JobsOptions, JobState, ParentKeys } from "bu
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import {
   MAX_VALUE_BYTES,
   SMALL_VALUE_BYTES,
@@ -16,14 +17,14 @@ import { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import type { Change, Placement, TaskRef } from "../../gen/mesh/v1/transaction.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
-import { type JobEvent, variableRef, writeJson } from "./changes.js";
+import { edit, type JobEvent, variableRef, writeJson } from "./changes.js";
 import { keyOf, taskTypeOf } from "./names.js";
 import { numberOf, textOf } from "./options.js";
 
 export const CHANGES_PREFIX = "job/";
 /** The default worker name. */
 export const UNNAMED_WORKER = "bullmq";
-/** Distinguishes the envelopes of listed tasks from those of release 0.2, and of other clients. */
+/** Distinguishes the envelopes of listed tasks from those of other clients. */
 export const ENVELOPE_VERSION = 2;
 
 const TEXT_RESULT_PREFIX = '{"bullmq:json":';
@@ -45,7 +46,7 @@ export interface Parent extends ParentKeys {
   readonly id: string;
   /** The qualified name of the child's queue. */
   readonly childQueueKey?: string;
-  /** Only release 0.2 reads it. */
+  /** Only old-format.ts reads it. */
   readonly taskId?: string;
 }
 
@@ -84,7 +85,7 @@ export interface Envelope {
   readonly scheduler?: string | undefined;
   /** The job was added as the parent of a flow. */
   readonly hasChildren?: true | undefined;
-  /** The task has variables, although it is not listed yet. */
+  /** Only old-format.ts reads it. The task has variables, although it is not listed. */
   readonly hasChanges?: true | undefined;
   /** The counters of an earlier task of the same job. */
   readonly attempts?: Attempts | undefined;
@@ -108,7 +109,7 @@ export interface JobChanges {
 
 export interface Job extends Pick<
   FoundTask,
-  "state" | "rank" | "revision" | "blockers" | "blocks"
+  "state" | "externalId" | "rank" | "revision" | "blockers" | "blocks"
 > {
   readonly id: string;
   readonly task: Pick<
@@ -179,7 +180,8 @@ export function decodeEnvelope(text: string, createdAtMs: number): Pick<Job, "en
   const stored = (parts?.fields ?? bullmqEnvelope(JSON.parse(text || "null"))) as Stored;
   const data = stored.json ?? parts?.data ?? JSON.stringify(stored.data);
   stored.data = stored.dataLength = stored.json = undefined;
-  return { envelope: Object.assign({ name: "", opts: {}, timestamp: createdAtMs }, stored), data };
+  const opts = stored.opts ?? {};
+  return { envelope: Object.assign({ name: "", timestamp: createdAtMs }, stored, { opts }), data };
 }
 
 /** @param number the job ID that the task's ID encodes, if any */
@@ -239,10 +241,6 @@ export function submissionOf(
   isKeyed: boolean,
 ): SubmitTaskRequest {
   const { attempts, aheadMs } = SUBMISSION_LIMITS;
-  // A worker of release 0.2 leaves the removal to the mesh. Without it, the job's ID would never be free again.
-  const { jobId, removeOnComplete, removeOnFail } = envelope.opts;
-  const ageOf = (keep: unknown): number =>
-    keep === true && jobId !== undefined && envelope.parent === undefined ? 0 : aheadMs;
   return {
     ...EMPTY_SUBMISSION,
     id: taskId,
@@ -252,12 +250,22 @@ export function submissionOf(
     // One priority for all jobs, because aging would let a lower one overtake.
     priority: MAX_PRIORITY,
     maxAttempts: Math.min(Math.max(1, Math.ceil(envelope.opts.attempts ?? 1) || 1), attempts),
-    retention: { completedMs: ageOf(removeOnComplete), deadMs: ageOf(removeOnFail) },
+    retention: { completedMs: aheadMs, deadMs: aheadMs },
     metadata: envelope.attempts?.made ? { [RETRIES_KEY]: String(envelope.attempts.made) } : {},
     acceptsUnknownType: true,
     uniqueKey: isKeyed ? jobKeyOf(envelope.id ?? "") : "",
     keyScope: isKeyed ? KeyScope.QUEUE : undefined,
   };
+}
+
+/** Lists a task that was submitted with a job's type. It runs anyway, so invalid fields must not make this fail. */
+export function listingOf(ref: TaskRef, job: Pick<Job, "id" | "envelope" | "changes">): Change {
+  const { externalIdLength, rank: maxRank } = TRANSACTION_LIMITS;
+  return edit(ref, {
+    externalId: textOf(job.id).slice(0, externalIdLength).toWellFormed() || ref.id,
+    rank: Math.min(Math.max(0, Math.ceil(priorityOf(job))), maxRank),
+    priority: MAX_PRIORITY,
+  });
 }
 
 export function isFinished({ state }: Job): boolean {
@@ -274,7 +282,7 @@ export function parentOf({ envelope, changes }: Job): Parent | undefined {
   return changes.parent === undefined ? envelope.parent : (changes.parent ?? undefined);
 }
 
-export function priorityOf({ envelope, changes }: Job): number {
+export function priorityOf({ envelope, changes }: Pick<Job, "envelope" | "changes">): number {
   return numberOf(changes.priority ?? envelope.opts.priority) ?? 0;
 }
 

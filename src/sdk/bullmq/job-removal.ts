@@ -1,6 +1,6 @@
 // Removes jobs: one with its children, those in a state, or the whole queue.
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
-import { TaskState } from "../../gen/mesh/v1/task.js";
+import { TaskState, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { Change, Condition } from "../../gen/mesh/v1/transaction.js";
 import {
   deleteTask,
@@ -26,6 +26,7 @@ import { OWNER_KEYS } from "./owner.js";
 import { forgetQueue, leaveSharedQueue } from "./queue-settings.js";
 import { isNextIteration } from "./schedulers.js";
 import { hasCode } from "./session.js";
+import { listUnlisted } from "./unlisted-tasks.js";
 
 const ALL_STATES = [...VISIBLE_STATES, TaskState.PARKED, TaskState.CANCELLED];
 
@@ -138,7 +139,8 @@ export async function removeInState(
   const range = rangeOf(type);
   // Every active job is locked.
   if (range === undefined || range.state === TaskState.RUNNING) return [];
-  await queue.adoption.withAllJobs(() => Promise.resolve());
+  if (range.state === TaskState.PENDING) await listUnlisted(queue, [TaskStatus.PENDING]);
+  if (range.state === TaskState.DELAYED) await listUnlisted(queue, [TaskStatus.SCHEDULED]);
   const hasFinished = range.state === TaskState.COMPLETED || range.state === TaskState.DEAD;
   const beforeMs =
     hasFinished && untilMs < Infinity ? queue.session.clock.meshTimeOf(untilMs) + 1 : undefined;
@@ -165,7 +167,8 @@ export async function removeInState(
 
 /** BullMQ has paused the queue. */
 export async function obliterate(queue: MeshQueue, force: boolean): Promise<void> {
-  const active = await queue.adoption.withAllJobs(() => queue.count({ state: TaskState.RUNNING }));
+  await listUnlisted(queue);
+  const active = await queue.count({ state: TaskState.RUNNING });
   if (active > 0 && !force) throw new Error("Cannot obliterate queue with active jobs");
   for await (const page of queue.pages({ state: TaskState.RUNNING })) {
     const cancellations = page.map(({ task }) =>

@@ -1,7 +1,7 @@
 // Changes jobs that this process does not have to be running. Most changes read the job, and apply only if it is
 // still as it was read.
 import type { JobProgress, RetryOptions } from "bullmq";
-import { TaskState } from "../../gen/mesh/v1/task.js";
+import { TaskState, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { Change, Condition, TaskRef } from "../../gen/mesh/v1/transaction.js";
 import {
   atEnd,
@@ -29,6 +29,7 @@ import {
 } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { isEnabled } from "./options.js";
+import { findListedJob, listUnlisted } from "./unlisted-tasks.js";
 import { attemptScope } from "./writer-scopes.js";
 
 export function isUnchanged(queue: MeshQueue, { task, revision }: Job): Condition {
@@ -46,7 +47,7 @@ async function changeJob(
   plan: (job: Job, ref: TaskRef) => Change[],
 ): Promise<void> {
   for (let isApplied = false; !isApplied;) {
-    const job = await queue.findJob(jobId);
+    const job = await findListedJob(queue, jobId);
     if (job === undefined)
       throw command === "promote"
         ? notInState(jobId, "delayed", command)
@@ -195,7 +196,7 @@ export async function moveAllToWait(
   state: TaskState,
   beforeMs?: number,
 ): Promise<void> {
-  await queue.adoption.withAllJobs(() => Promise.resolve());
+  if (state === TaskState.DELAYED) await listUnlisted(queue, [TaskStatus.SCHEDULED]);
   for await (const page of queue.pages({ state, beforeMs })) {
     const changes = page.map((found) => {
       const job = queue.jobOf(found);

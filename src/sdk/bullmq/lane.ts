@@ -93,9 +93,12 @@ export class Lane {
     this.attached = new Promise((resolve) => (this.#onAttached = resolve));
     const open = (): Promise<void> | undefined =>
       this.#isClosed ? undefined : (this.#opened = this.#open(session));
-    options.admitted.then(open).catch((error: unknown) => {
-      if (!this.#isClosed) options.onError(error as Error);
-    });
+    // The backend reports why a worker is not admitted.
+    options.admitted
+      .then(open, () => undefined)
+      .catch((error: unknown) => {
+        if (!this.#isClosed) options.onError(error as Error);
+      });
   }
 
   get isPaused(): boolean {

@@ -39,9 +39,7 @@ export class Limiter {
       stopWhen([isWindowFull(queue, max)], report(0, undefined, window)),
       ...(isCounted ? [increment(window, Math.max(1, Math.floor(Math.abs(duration))))] : []),
     ];
-    const { reports, number } = await queue.withCounter(WINDOW_KEY, () =>
-      queue.transact(all, {}, { isPatient: true, scope }),
-    );
+    const { reports, number } = await queue.transact(all, {}, { isPatient: true, scope });
     this.mayBeFull = reports.length > 0 || number >= max;
     return reports[0]?.ttlMs ?? 0;
   }

@@ -38,7 +38,7 @@ export function countJobs(
       beforeMs: isLimited ? queue.session.clock.meshTimeOf(delayedBeforeMs) : undefined,
     });
   };
-  return queue.adoption.withAllJobs(() => Promise.all(types.map(count)));
+  return Promise.all(types.map(count));
 }
 
 export function countByPriority(
@@ -46,10 +46,8 @@ export function countByPriority(
   priorities: readonly number[],
 ): Promise<number[]> {
   const ranks = priorities.map((priority) => queue.session.rankOf(priority));
-  return queue.adoption.withAllJobs(() =>
-    Promise.all(
-      ranks.map((rank) => queue.count({ state: TaskState.PENDING, minRank: rank, maxRank: rank })),
-    ),
+  return Promise.all(
+    ranks.map((rank) => queue.count({ state: TaskState.PENDING, minRank: rank, maxRank: rank })),
   );
 }
 
@@ -75,7 +73,7 @@ export function listJobs(
     // BullMQ reverses these, because Redis keeps them as lists.
     return asc && (range === WAITING || type === "active") ? jobs.reverse() : jobs;
   };
-  return queue.adoption.withAllJobs(() => Promise.all(types.map(list)));
+  return Promise.all(types.map(list));
 }
 
 /** Applications pass strings from queries, and Infinity. */

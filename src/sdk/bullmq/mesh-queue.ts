@@ -18,7 +18,6 @@ import { requirePresent } from "../../rpc/calls/responses.js";
 import { writeIn } from "../../rpc/calls/writer-scope.js";
 import type { WriterScope } from "../../rpc/calls/writer-tracker.js";
 import {
-  hasRevision,
   isSet,
   type JobEvent,
   not,
@@ -26,13 +25,12 @@ import {
   taskRef,
   variableRef,
   when,
-  write,
   writeJson,
 } from "./changes.js";
 import type { HeldJob } from "./held-job.js";
 import { CHANGES_PREFIX, type Job, jobKeyOf, jobOf, VISIBLE_STATES } from "./job-format.js";
 import { mayBeDerived, meshQueueName, NAME_KEY, NumberedTaskIds, taskTypeOf } from "./names.js";
-import { hasCode, type Session } from "./session.js";
+import type { Session } from "./session.js";
 import { currentScope } from "./writer-scopes.js";
 
 const PAGE_SIZE = TRANSACTION_LIMITS.queries;
@@ -53,25 +51,13 @@ export interface Stored<Value> extends Pick<Variable, "revision" | "ttlMs"> {
   readonly value: Value;
 }
 
-/** Converts what release 0.2 and other clients have stored. See adoption.ts. */
-export interface Adopter {
-  /** Lists a job. If it belongs to a flow, attaches it to its parent and its children to it. */
-  adopt(job: Job): Promise<void>;
-  /** Like `adopt`, but leaves the job's parent alone. */
-  adoptBranch(job: Job): Promise<void>;
-  /** Runs a read of the queue's lists, and repeats it if jobs had to be adopted. */
-  withAllJobs<T>(read: () => Promise<T>): Promise<T>;
-  /** Resolves once the deduplication IDs of release 0.2 are converted. Undefined if they already are. */
-  claimsReady(): Promise<void> | undefined;
-}
-
 interface QueueStatus extends Pick<QueueLimits, "concurrency" | "rate"> {
   readonly paused: boolean;
   readonly pending: number;
   readonly workerTasks: number;
   readonly isMaxed: boolean;
-  /** The settings that apply only to the jobs. Undefined before mesh version 8. */
-  readonly onlyFor: ControlTypes | undefined;
+  /** The settings that apply only to the jobs. */
+  readonly onlyFor: ControlTypes;
   /** Whether the queue has any task, of any application. */
   readonly hasTasks: boolean;
   /** How long the global rate limit stays reached. */
@@ -115,7 +101,6 @@ export class MeshQueue {
   readonly meshName: string;
   readonly taskType: string;
   readonly taskIds: NumberedTaskIds;
-  readonly adoption: Adopter;
   /** The jobs that workers of this process are running, by job ID. */
   readonly held = new Map<string, HeldJob>();
   /** This process's `QueueEvents`, with the names of their connections. */
@@ -132,7 +117,6 @@ export class MeshQueue {
     readonly name: string,
     readonly prefix: string,
     readonly sibling: (name: string, prefix?: string) => MeshQueue,
-    adopterOf: (queue: MeshQueue) => Adopter,
     readonly namespace = "",
   ) {
     this.qualifiedName = `${prefix}:${name}`;
@@ -140,7 +124,6 @@ export class MeshQueue {
     this.#isNameKnown = !mayBeDerived(this.meshName);
     this.taskType = taskTypeOf(this.meshName);
     this.taskIds = new NumberedTaskIds(this.meshName);
-    this.adoption = adopterOf(this);
   }
 
   // Names
@@ -243,36 +226,6 @@ export class MeshQueue {
     );
   }
 
-  /**
-   * Sends a transaction that increments a counter. Release 0.2 encrypted its counters like any other variable, so
-   * they may have to be converted first, and again for as long as it is running.
-   * @param queues those whose counter it increments
-   */
-  async withCounter<T>(
-    key: string,
-    send: () => Promise<T>,
-    queues: readonly MeshQueue[] = [this],
-  ): Promise<T> {
-    for (;;) {
-      try {
-        return await send();
-      } catch (error) {
-        if (!hasCode(error, "invalid_field") || error.field !== "increment.key") throw error;
-      }
-      for (const queue of new Set(queues)) {
-        const counter = queue.variable(key);
-        const stored = await queue.read<number>(counter);
-        const value = stored && ({ $case: "counter", value: stored.value } as const);
-        const conditions = [hasRevision(counter, stored?.revision)];
-        await queue.transact(
-          [write(counter, value, { keepsTtl: true })],
-          { conditions },
-          { scope: this.callerScope },
-        );
-      }
-    }
-  }
-
   // Reading
 
   async status(workerId?: string): Promise<QueueStatus> {
@@ -290,7 +243,7 @@ export class MeshQueue {
       paused,
       concurrency,
       rate,
-      onlyFor: response.typeRunning === undefined ? undefined : onlyFor,
+      onlyFor,
       pending: response.typePending ?? counts?.pending ?? 0,
       workerTasks,
       isMaxed: concurrency > 0 && running >= concurrency,
@@ -339,14 +292,9 @@ export class MeshQueue {
   /** Other applications can use the same queue. */
   readonly #isJob = ({ task }: FoundTask): boolean => task?.type === this.taskType;
 
-  /** Reads a job, after adopting it if an earlier release or another client has stored it. */
   async findJob(selector: string | TaskRef): Promise<Job | undefined> {
     const ref = typeof selector === "string" ? this.jobRef(selector) : selector;
-    let found = await this.findTask(ref);
-    if (found !== undefined && found.externalId === undefined) {
-      await this.adoption.adopt(this.jobOf(found));
-      found = await this.findTask(ref);
-    }
+    const found = await this.findTask(ref);
     return found && this.jobOf(found);
   }
 

@@ -17,7 +17,7 @@ export const COUNTER_KEY = "last-id";
 /** The variable that holds BullMQ's prefix and name for a queue, which the mesh's name may not show. */
 export const NAME_KEY = "bullmq-name";
 
-/** The queue's variables that any release of the backend or of the migration writes. */
+/** The variables of the backend and of the migration that a queue can have. */
 const OWN_VARIABLES =
   /^(bullmq-|(claim|deduplication|follower|import|metrics|scheduler|waiting)\/|(exporting|imported-ids|last-id|limiter)$)/;
 

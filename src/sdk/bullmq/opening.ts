@@ -1,11 +1,14 @@
 // What a process does once for each queue that it uses. One read shows whether an import is waiting for the new release
-// to open the queue, and which application the queue belongs to. That read also reports the mesh's time.
+// to open the queue, and which application the queue belongs to. That read also reports the mesh's time. A queue
+// that has no owner yet may hold data in an old format, which is converted before the owner is recorded.
 import { isOverloaded } from "../../rpc/calls/writer-scope.js";
 import { startTimer } from "../../worker/attempts/real-time.js";
 import { hasRevision, write, writeJson } from "./changes.js";
 import type { MeshQueue, Stored } from "./mesh-queue.js";
+import { convertVariables } from "./old-format.js";
 import { checkOwner, recordOwner } from "./owner.js";
 import { IMPORT_PREFIX } from "./standby.js";
+import { listUnlisted } from "./unlisted-tasks.js";
 
 /** Exists once `import bullmq --follow` has seen the queue. Its value is whether the queue has been opened. */
 export const OPENED_KEY = `${IMPORT_PREFIX}opened`;
@@ -46,6 +49,15 @@ export async function markOpened(
   await queue.transact(changes, { conditions: [hasRevision(opened, stored?.revision)] });
 }
 
+/** Lists every job of the queue, and converts what it has stored in an old format. */
+export async function convertQueue(queue: MeshQueue): Promise<void> {
+  await Promise.all([listUnlisted(queue), convertVariables(queue)]);
+}
+
+function ignoreOverload(error: unknown): void {
+  if (!isOverloaded(error)) throw error;
+}
+
 /** Returns undefined once it has succeeded. After a failure, the next call tries again. */
 type Step = () => Promise<void> | undefined;
 
@@ -78,9 +90,7 @@ export class Opening {
   /** Resolves once the queue belongs to this application. A full Redis must not stop the calls that free it. */
   claim(): Promise<void> | undefined {
     if (this.#isRecorded) return undefined;
-    return this.#record()?.catch((error: unknown) => {
-      if (!isOverloaded(error)) throw error;
-    });
+    return this.#record()?.catch(ignoreOverload);
   }
 
   /** Rejects what was just read if another application has taken the queue, which it does before its first write. */
@@ -94,15 +104,20 @@ export class Opening {
 
   readonly #record = once(async () => {
     await this.#check();
-    if (!this.#isRecorded) await recordOwner(this.#queue, "application", this.#redis);
+    if (this.#isRecorded) return;
+    await this.#convert();
+    await recordOwner(this.#queue, "application", this.#redis);
     this.#isRecorded = true;
   });
+
+  readonly #convert = once(() => convertQueue(this.#queue));
 
   readonly #awaitBacklog = once(async () => {
     const queue = this.#queue;
     const isMoving = async (): Promise<boolean> =>
       (await queue.readText(queue.variable(MOVING_KEY))) !== undefined;
     const [opened, wasMoving] = await Promise.all([readOpened(queue), isMoving(), this.#check()]);
+    if (!this.#isRecorded) await this.#convert()?.catch(ignoreOverload);
     const isAwaited = opened?.value === false;
     if (isAwaited) await markOpened(queue, opened);
     // A call such as `remove` must find the jobs that are still in Redis.

@@ -10,6 +10,7 @@ import {
   atTime,
   awaitingChildren,
   cappedMs,
+  deleteTask,
   edit,
   exists,
   FROM_MESH,
@@ -18,6 +19,7 @@ import {
   isSet,
   type JobEvent,
   not,
+  parked,
   RELEASED,
   report,
   stopWhen,
@@ -27,7 +29,7 @@ import {
   write,
   writeJson,
 } from "./changes.js";
-import { addDeduplicated, countSubmissions } from "./deduplication.js";
+import { addDeduplicated, type Claim, countSubmissions } from "./deduplication.js";
 import { parentageOf, parentRef } from "./dependencies.js";
 import { missingParent, parentNotReplaceable } from "./errors.js";
 import {
@@ -49,8 +51,6 @@ import { SMALL_VALUE_BYTES } from "../../contract/input/value-limits.js";
 const OUTCOME = { deduplicated: 0, missingParent: 1, otherParent: 2, count: 3 } as const;
 /** Marks a parent to which one of its flow's children could not be attached. */
 const UNATTACHED_KEY = "unattached";
-/** A worker of release 0.2 cannot finish a child whose parent has no task ID. It ignores one that does not exist. */
-export const NO_TASK_ID = "0".repeat(26);
 /** Text can take three bytes per character. A larger job gets a transaction of its own. */
 const MAX_TRANSACTION_WEIGHT = 8 * 1_048_576;
 /** Flows span queues, so they all keep one order. No queue has this name. */
@@ -98,6 +98,32 @@ export function draftOf(queue: MeshQueue, fields: Envelope, data: string): Draft
   return { envelope, ref, eventId: jobId, dueAtMs, changes, submit };
 }
 
+/**
+ * Gives a deduplication ID to a job that was stored without it, unless another job has it.
+ * @param taskId undefined if the job no longer exists. An ID with a TTL outlasts its job.
+ */
+export function claimFor(
+  queue: MeshQueue,
+  claim: Claim,
+  jobId: string,
+  taskId: string | undefined,
+  ttlMs: number | undefined,
+): Change[] {
+  const isFree = [not(isSet(claim.variable))];
+  if (taskId !== undefined) return [when(isFree, claim.link(queue.taskRef(taskId), ttlMs))];
+  if (ttlMs === undefined) return [];
+  // A link needs a task, but only for this transaction.
+  const { submit, ref } = draftOf(queue, { id: jobId, name: "", opts: {}, timestamp: 0 }, "{}");
+  return [
+    when(
+      [...isFree, not(exists(queue.jobRef(jobId)))],
+      submit(parked({})),
+      claim.link(ref, ttlMs),
+      deleteTask(inState(ref, TaskState.PARKED)),
+    ),
+  ];
+}
+
 function customIdOf(jobId: string | number | undefined): string | undefined {
   return (typeof jobId === "number" ? String(jobId) : jobId) || undefined;
 }
@@ -116,7 +142,6 @@ function additionOf(
     ...job.parent,
     id: String(job.parent.id),
     childQueueKey: queue.qualifiedName,
-    taskId: NO_TASK_ID,
   };
   const { opts, repeatJobKey: scheduler } = job;
   const name = typeof job.name === "number" ? String(job.name) : job.name;
@@ -232,8 +257,7 @@ export async function addJobs(
     const queues = part.jobs.map((job) => job.queue);
     // An obliterated queue has lost its name. Outside a flow, which has several counters, the first number shows that.
     if (isFlow) changes.unshift(...[...new Set(queues)].flatMap((one) => one.nameChanges()));
-    const send = (): Promise<TransactionResult> => queue.transact(changes, {}, options);
-    const result = await queue.withCounter(COUNTER_KEY, send, queues);
+    const result = await queue.transact(changes, {}, options);
     if (!isFlow && result.number <= part.jobs.length) await queue.restoreName();
     return idsOf(part.jobs, result);
   });

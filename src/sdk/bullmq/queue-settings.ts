@@ -30,8 +30,8 @@ export async function readMeta(queue: MeshQueue): Promise<Meta> {
 
 async function restrictsOtherWork(queue: MeshQueue, setting: Limit | "paused"): Promise<boolean> {
   const status = await queue.status();
-  const isForAll = Boolean(status[setting]) && status.onlyFor && !status.onlyFor[setting];
-  return isForAll === true && (await hasOtherWork(queue));
+  const isForAll = Boolean(status[setting]) && !status.onlyFor[setting];
+  return isForAll && (await hasOtherWork(queue));
 }
 
 /** Whether writing these fields involves the mesh. */
@@ -88,7 +88,7 @@ export async function setPaused(queue: MeshQueue, isPaused: boolean): Promise<vo
 export async function leaveSharedQueue(queue: MeshQueue): Promise<boolean> {
   const { session, meshName: name } = queue;
   const { hasTasks, onlyFor } = await queue.status();
-  if (!hasTasks || onlyFor === undefined) return false;
+  if (!hasTasks) return false;
   const only = (["concurrency", "rate"] as const).filter((limit) => onlyFor[limit]).join();
   if (only !== "") await session.change("limitQueue", { name, limits: NO_LIMITS, only });
   if (onlyFor.paused) await session.change("resumeQueue", { name });
@@ -97,7 +97,6 @@ export async function leaveSharedQueue(queue: MeshQueue): Promise<boolean> {
 
 /** Removes the settings. Without them and without tasks, the mesh no longer lists the queue. */
 export async function forgetQueue({ session, meshName: name }: MeshQueue): Promise<void> {
-  // Release 0.2 kept BullMQ's rules for finished jobs as the queue's retention.
   await session.change("limitQueue", {
     name,
     limits: NO_LIMITS,

@@ -27,7 +27,6 @@ export interface SandboxedJob {
 
 interface Settings {
   readonly options: SessionOptions;
-  readonly mapsPriority: boolean;
   /** The files from which packages are resolved. */
   readonly origins: readonly string[];
 }
@@ -40,19 +39,16 @@ const PRELOAD = `
 import { createRequire } from "node:module";
 import { getEnvironmentData } from "node:worker_threads";
 const settings = getEnvironmentData("${SETTINGS_KEY}") ?? process.env.${SETTINGS_KEY};
-const { options, mapsPriority, origins = [] } = JSON.parse(settings ?? "{}");
+const { options, origins = [] } = JSON.parse(settings ?? "{}");
 function load(names, files) {
   for (const file of files) for (const name of names) {
     try { createRequire(file).resolve(name); } catch { continue; }
     return createRequire(file)(name);
   }
 }
-function fail(problem) {
-  throw new Error(problem + ": call setDefaultBackendFactory in the processor's file");
-}
 function createFactory() {
-  const sdk = load(["taskmesh/bullmq", "taskmesh-sdk/bullmq"], origins) ?? fail("the sandbox cannot find taskmesh");
-  if (mapsPriority) options.priority = () => fail("a sandbox cannot inherit the priority function");
+  const sdk = load(["taskmesh/bullmq", "taskmesh-sdk/bullmq"], origins);
+  if (!sdk) throw new Error("the sandbox cannot find taskmesh: call setDefaultBackendFactory in the processor's file");
   return sdk.taskmeshBackend(options);
 }
 const bullmq = options && load(["bullmq"], [process.argv[1], ...origins]);
@@ -96,7 +92,6 @@ export function passToSandboxes(worker: WorkerOptions, factory: BackendFactory):
   const settings = (): string =>
     JSON.stringify({
       options: portableOptions(options),
-      mapsPriority: options.priority !== undefined,
       origins,
     } satisfies Settings);
 

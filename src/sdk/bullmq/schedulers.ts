@@ -140,8 +140,7 @@ export async function storeWithJob(
   const all = [...changes, writeJson(variable, scheduler), increment(queue.variable(COUNTER_KEY))];
   all.push(...nextJobOf(queue, scheduler, options));
   const fields = { conditions: [hasRevision(variable, stored?.revision), ...conditions] };
-  return (await queue.withCounter(COUNTER_KEY, () => queue.transact(all, fields, { scope })))
-    .applied;
+  return (await queue.transact(all, fields, { scope })).applied;
 }
 
 export function nextJobOf(

@@ -5,7 +5,6 @@ import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import type { GetClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
 import type { QueryQueueRequest, QueryResult } from "../../gen/mesh/v1/query.js";
 import type { Transaction, TransactionResult } from "../../gen/mesh/v1/transaction.js";
-import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
 import { MAX_WAITING_DATA_BYTES, MAX_WAITING_ITEMS } from "../../rpc/calls/batcher.js";
 import { toClientError, TaskmeshError, UnavailableError } from "../../rpc/calls/client-errors.js";
@@ -32,8 +31,6 @@ import { SharedWatch } from "./shared-watch.js";
 
 /** Connection options, as for a client. */
 export type SessionOptions = ConnectionOptions & {
-  /** Maps a job's priority to the one that orders it. Default: it is unchanged. */
-  readonly priority?: ((priority: number) => number) | undefined;
   /**
    * How long a call is retried while the mesh is unavailable, in milliseconds. The calls of an active job are
    * retried for ten minutes. Default: 10,000, plus any time for which the mesh waits for Redis.
@@ -43,7 +40,7 @@ export type SessionOptions = ConnectionOptions & {
 
 const RULES = {
   ...CONNECTION_RULES,
-  priority: [(value) => typeof value === "function", "must be a function that returns a priority"],
+  priority: [() => false, "is no longer supported: remove it, and jobs run by their own priority"],
   timeoutMs: CALL_RULES.timeoutMs,
 } satisfies Record<string, Rule>;
 
@@ -68,11 +65,8 @@ export class Session {
   readonly timeoutMs: number;
   readonly clock = new MeshClock();
   readonly watch = new SharedWatch((...args) => this.#connection.mesh.watch(...args));
-  /** Whether the last verdict on an attempt's end had an outlook. */
-  hasOutlook = false;
   /** Private, so that inspecting a queue or a job does not print the credentials. */
   readonly #target: MeshAddress & Credentials;
-  readonly #priority: SessionOptions["priority"];
   readonly #connection: Connection;
   readonly #callSlots = new WeightedSemaphore(MAX_CALLS);
   readonly #senders: SenderPool;
@@ -87,7 +81,6 @@ export class Session {
   constructor(options: SessionOptions) {
     this.timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS;
     this.#target = resolveConnection(options);
-    this.#priority = options.priority;
     this.#connection = lazyConnection(this.#target, options.timeoutMs);
     const { outage } = this.#connection.mesh;
     this.#senders = new SenderPool(
@@ -103,7 +96,7 @@ export class Session {
 
   /** The rank of a task for a job's priority. A job without a priority starts first. */
   rankOf(priority: number | null | undefined): number {
-    const rank = priority ? (this.#priority?.(priority) ?? priority) : 0;
+    const rank = priority || 0;
     if (Number.isInteger(rank) && rank >= 0 && rank <= TRANSACTION_LIMITS.rank) return rank;
     throw new TypeError(`priority must be an integer from 0 to 2097151, but is ${rank}`);
   }
@@ -187,9 +180,8 @@ export class Session {
     try {
       return await pRetry(() => this.#run(() => mesh.call(name, request)), {
         ...RETRY,
-        // A mesh that has just started raises its version within moments.
         shouldRetry: ({ error }) =>
-          hasCode(error, "redis_unavailable", "not_upgraded") &&
+          hasCode(error, "redis_unavailable") &&
           mesh.outage.leftMs(startedAtMs, this.timeoutMs) > 0,
       });
     } finally {
@@ -226,10 +218,6 @@ export class Session {
     request: Omit<RequestOf<Name>, "operation">,
   ): Promise<ResponseOf<Name>> {
     return this.call(name, { ...request, operation: newOperation(Date.now()) } as RequestOf<Name>);
-  }
-
-  submit(request: SubmitTaskRequest): Promise<SubmitTaskResponse> {
-    return this.#run(() => this.#connection.mesh.submit(request));
   }
 
   async #observingClock<T extends { readonly nowMs: number }>(call: Promise<T>): Promise<T> {

@@ -55,9 +55,8 @@ import { isWindowFull } from "./limiter.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { countJob } from "./metrics.js";
 import { isEnabled, numberOf } from "./options.js";
-import { hasCode } from "./session.js";
 import { postpone } from "./writer-scopes.js";
-import { MAX_VALUE_BYTES, SMALL_VALUE_BYTES } from "../../contract/input/value-limits.js";
+import { MAX_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
 /** With this token, BullMQ skips the check of the lock. */
 const ANY_TOKEN = "0";
@@ -119,7 +118,7 @@ export class Transitions {
     const { job, mayHaveChildren } = this.held;
     const stored = encodeResult(jsonOf(value) ?? "null");
     const bytes = Buffer.byteLength(stored);
-    if (bytes > MAX_VALUE_BYTES) throw resultTooLarge(job.id, bytes, MAX_VALUE_BYTES);
+    if (bytes > MAX_VALUE_BYTES) throw resultTooLarge(job.id, bytes);
     if (mayHaveChildren) {
       const [unprocessed, failed] = await this.#countChildren();
       if (unprocessed > 0) throw pendingChildren(job.id, this.#command);
@@ -130,14 +129,7 @@ export class Transitions {
     ];
     const changes = this.#finish(TaskState.COMPLETED, events, keep, fetchNext);
     const ordered = this.#isOrdered(TaskState.COMPLETED, changes);
-    try {
-      await this.#end({ $case: "completed", value: stored }, changes, ordered);
-    } catch (error) {
-      // The mesh has not reached version 8.
-      const isTooLarge =
-        bytes > SMALL_VALUE_BYTES && hasCode(error, "invalid_field", "too_many_items");
-      throw isTooLarge ? resultTooLarge(job.id, bytes, SMALL_VALUE_BYTES) : error;
-    }
+    await this.#end({ $case: "completed", value: stored }, changes, ordered);
   }
 
   async fail(fields: FailureFields, keep: KeepOption, fetchNext: boolean): Promise<void> {
@@ -263,8 +255,7 @@ export class Transitions {
     if (numberOf(consumer.options.metrics?.maxDataPoints))
       changes.push(countJob(queue, state === TaskState.DEAD ? "failed" : "completed"));
     // The report waits for Redis. The leader's outlook does not, but it knows nothing about a queue that is closed.
-    this.#asksForBacklog =
-      fetchNext && (!queue.session.hasOutlook || this.#isOrdered(state, changes));
+    this.#asksForBacklog = fetchNext && this.#isOrdered(state, changes);
     if (this.#asksForBacklog)
       changes.push(when([hasTaskIn(TaskState.PENDING)], report(BACKLOG_TAG)));
     // The queue cannot be drained while this worker runs another job.
@@ -295,7 +286,7 @@ export class Transitions {
 
   #requeue(fields: FailureFields | undefined, changes: Change[], ordered: boolean): Promise<void> {
     const attempts = this.#counters(fields);
-    // A job that was adopted while it was running still has the priority that release 0.2 gave its task.
+    // A task that was listed while it was running still has the priority of its submission.
     if ((this.held.job.task.priority ?? MAX_PRIORITY) !== MAX_PRIORITY)
       changes.unshift(edit(this.#ref, { priority: MAX_PRIORITY }));
     const outcome = fields && ({ $case: "failed", value: errorOf(attempts) } as const);
@@ -320,7 +311,6 @@ export class Transitions {
     const ended = this.held.attempt;
     if (this.#asksForBacklog) ended.leftBacklog = reports.some(({ tag }) => tag === BACKLOG_TAG);
     ended.outlook = outlook;
-    this.#queue.session.hasOutlook = outlook !== undefined;
   }
 }
 

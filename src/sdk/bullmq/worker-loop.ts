@@ -1,6 +1,7 @@
 // BullMQ's loop starts the jobs that it has fetched only once a fetch returns nothing, and it then emits "drained". A
 // worker that is already marked as drained emits nothing, and waits for its next job in the background. Setting that
 // mark therefore starts the fetched jobs while another may still be coming.
+import type { WorkerOptions } from "bullmq";
 
 interface BullmqWorker {
   drained: boolean;
@@ -17,19 +18,34 @@ export function recordWorker(options: object, worker: unknown): void {
   if ((worker as { opts?: unknown } | undefined)?.opts === options) WORKERS.set(options, worker);
 }
 
-/** Closes the worker, and makes `run()` throw. No call of the backend can, because the loop catches every error. */
-export function endRunIfRejected(options: object, admitted: Promise<void>): void {
+/**
+ * Closes a running worker that is not admitted, and makes `run()` throw. No call of the backend can, because the loop
+ * catches every error.
+ * @param onError reports the rejection if the worker is not running
+ */
+export function endRunIfRejected(
+  options: WorkerOptions,
+  admitted: Promise<void>,
+  onError: (error: Error) => void,
+): void {
   const worker = WORKERS.get(options) as BullmqWorker | undefined;
+  let isRunning = false;
+  admitted.catch((error: unknown) => {
+    if (!isRunning) onError(error as Error);
+  });
   if (worker === undefined) return;
   const mainLoop = worker.mainLoop.bind(worker);
   const end = (error: unknown): void => {
     if (worker.closing !== undefined) return;
     void worker.close(true);
+    // BullMQ only emits the error of its own `run()`, and the process may have nothing else to do.
+    if (options.autorun !== false) process.exitCode ||= 1;
     throw error;
   };
   worker.mainLoop = () => {
+    isRunning = true;
     const loop = mainLoop();
-    return Promise.race([loop, admitted.then(() => loop, end)]);
+    return Promise.race([loop, admitted.then(() => loop, end)]).finally(() => (isRunning = false));
   };
 }
 

@@ -1,11 +1,13 @@
 // Submits a batch of rows in order and decides the outcome of each. A line is a sequence of rows that must stay
 // in order.
 import { DEFAULT_QUEUE } from "../../contract/input/identifiers.js";
+import type { Task } from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { RefusedError } from "../../rpc/calls/client-errors.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import { isTransient } from "../../rpc/transport/call-outcome.js";
+import { jobListingsOf } from "./bullmq-jobs.js";
 import { submissionOfRow } from "./row-submission.js";
 import {
   type BatchTransaction,
@@ -34,6 +36,8 @@ interface Item {
 export class Batch {
   /** A row without a verdict stays as it is. */
   readonly verdicts = new Map<Row, Verdict>();
+  /** Why the mesh has not listed a BullMQ job, if that is permanent. The job still runs. */
+  listingError: string | undefined;
   readonly #mesh: RelayMesh;
   readonly #rows: readonly Row[];
   /** For each line, the `seq` of its earliest waiting row. */
@@ -77,13 +81,36 @@ export class Batch {
     while (this.#failure === undefined && this.#items.length > 0) {
       const round = this.#takeRound();
       const outcomes = await this.#mesh.submitAll(round.map(({ request }) => request));
+      const submitted = new Map<Item, Task | undefined>();
       for (const [index, item] of round.entries()) {
         const outcome = outcomes[index];
-        if (outcome?.$case === "submitted") this.verdicts.set(item.row, RELAYED);
+        if (outcome?.$case === "submitted") submitted.set(item, outcome.value.task);
         else this.#fail(item, outcome?.error);
       }
+      if (await this.#listJobs(submitted))
+        for (const { row } of submitted.keys()) this.verdicts.set(row, RELAYED);
       if (performance.now() >= deadlineMs) return;
     }
+  }
+
+  /** Returns false if the rows must be sent again. */
+  async #listJobs(submitted: ReadonlyMap<Item, Task | undefined>): Promise<boolean> {
+    // A row whose key has matched another task has none of its own.
+    const own = [...submitted].flatMap(([{ request }, task]) =>
+      task?.id === request.id ? { ...request, queue: task.queue } : [],
+    );
+    const transactions = jobListingsOf(own);
+    if (transactions.length === 0) return true;
+    try {
+      const call = { transactions, session: "", sequence: 0, settledThrough: 0 };
+      for (const { rejected } of (await this.#mesh.call("transact", call)).results)
+        if (rejected !== undefined) throw new MeshRejection(rejected);
+    } catch (error) {
+      if (isTemporary(error)) this.#failure ??= asError(error);
+      else this.listingError = asError(error).message;
+      return !isTemporary(error);
+    }
+    return true;
   }
 
   /**

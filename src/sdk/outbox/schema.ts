@@ -6,10 +6,7 @@ export const CHANNEL = "taskmesh_outbox";
 /** The first halves of the advisory lock keys. The second half is the table's OID. */
 export const LOCKS = { relay: 1_953_326_443, notify: 1_953_326_444, init: 1_953_326_445 } as const;
 
-/**
- * The last entry of a row's `tracestate` if its writer has the task's definition. The relay removes it. An older
- * relay would reject a new option and an older table would lack a new column, but this is harmless to both.
- */
+/** The last entry of a row's `tracestate` if its writer has the task's definition. The relay removes it. */
 export const DECLARED_ENTRY = "taskmesh=declared";
 
 /** Creates `taskmesh_outbox` in the current schema of PostgreSQL 13 or later. It is safe to run again. */

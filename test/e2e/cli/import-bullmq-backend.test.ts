@@ -178,12 +178,33 @@ test("a rerun does not repeat jobs that have run or been removed", SLOW, async (
   expect(await queue.count()).toBe(0);
 });
 
-test("a job with 16 MiB of data is imported", SLOW, async () => {
+test("--failed runs a failed job again, and a repeatable job keeps its rule", SLOW, async () => {
+  const redisQueue = closeAfterTest(new Queue(name, redisOptions()));
+  await redisQueue.add("failed", {});
+  await runNext(redisQueue, new Error("once"));
+  await closeAfterTest(new bullmq5.Queue(name, redisOptions())).add("old", {}, { repeat: DAILY });
+
+  const report = await runImport("--failed", "--drain");
+
+  expect([report.tasks, report.schedules, report.left]).toEqual([2, 1, {}]);
+  const queue = meshQueue();
+  expect(await observableState(await queue.getJob("1"))).toMatchObject({
+    state: "waiting",
+    attemptsMade: 0,
+  });
+  expect(await queue.getJobSchedulers()).toMatchObject([{ name: "old", ...DAILY }]);
+});
+
+test("a job with 16 MiB of data is imported, and a larger one stays", SLOW, async () => {
   const data = "x".repeat(16 * 2 ** 20 - 2);
-  await closeAfterTest(new Queue(name, redisOptions())).add("large", data, { jobId: "large" });
+  const redisQueue = closeAfterTest(new Queue(name, redisOptions()));
+  await redisQueue.add("large", data, { jobId: "large" });
+  await redisQueue.add("larger", "x".repeat(17_000_000));
 
-  expect((await runImport("--drain")).tasks).toBe(1);
+  const report = await runImport("--drain");
 
+  expect([report.tasks, await redisQueue.count()]).toEqual([1, 1]);
+  expect(skipReasons(report)).toContain("bytes");
   expect((await meshQueue().getJob("large"))?.data === data).toBe(true);
 });
 
@@ -194,13 +215,9 @@ test("jobs that the backend cannot import are reported and stay in Redis", SLOW,
   await queue.add("new", {}, { jobId: "taken" });
   await queue.upsertJobScheduler("taken", DAILY, { data: { new: true } });
   await redisQueue.add("old", {});
-  // The mesh has no job 2, but a job with its own ID has used the number.
-  await redisQueue.add("old", {});
   await redisQueue.add("old", {}, { jobId: "taken" });
-  await redisQueue.add("old", "x".repeat(17_000_000), { jobId: "large" });
   await (await redisQueue.add("old", {}, { jobId: "logged", lifo: true })).log("line");
   await redisQueue.upsertJobScheduler("taken", DAILY);
-  await closeAfterTest(new bullmq5.Queue(name, redisOptions())).add("old", {}, { repeat: DAILY });
   const node = { name: "flow", queueName: name };
   await closeAfterTest(new bullmq6.FlowProducer(redisOptions())).add({ ...node, children: [node] });
   const count = await redisQueue.count();
@@ -209,12 +226,9 @@ test("jobs that the backend cannot import are reported and stay in Redis", SLOW,
     const report = await runImport("--drain", ...flags);
     expect([report.tasks, report.schedules]).toEqual([0, 0]);
     for (const reason of [
-      "already reserved its ID",
       "belongs to another job",
-      "bytes",
       "would lose its logs;",
       "already has a scheduler",
-      "does not run repeatable jobs",
       "part of a flow",
     ])
       expect(skipReasons(report).toLowerCase()).toContain(reason.toLowerCase());

@@ -320,7 +320,7 @@ describe("with bullmq installed", () => {
         `${name}-backend.${extension}`,
         `import { setDefaultBackendFactory } from "bullmq";
         import { taskmeshBackend } from "${name}/bullmq";
-        setDefaultBackendFactory(taskmeshBackend({ nodes: "a:1", priority: (n) => n / 10 }));`,
+        setDefaultBackendFactory(taskmeshBackend({ nodes: "a:1", timeoutMs: 1_000 }));`,
       ),
     );
     const tsc = path.join(packageRoot, "node_modules/typescript/lib/tsc.js");

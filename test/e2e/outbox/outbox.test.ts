@@ -3,9 +3,11 @@ import { spawn } from "node:child_process";
 import { cpSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
+import { Queue } from "bullmq";
 import { sql } from "drizzle-orm";
 import { drizzle } from "drizzle-orm/node-postgres";
 import pg from "pg";
+import { taskmeshBackend } from "taskmesh/bullmq";
 import { type Client, connect, defineTasks, RefusedError, task } from "taskmesh/client";
 import { createOutbox, fromDrizzle, OUTBOX_SQL, startRelay } from "taskmesh/outbox";
 import { createWorker } from "taskmesh/worker";
@@ -149,6 +151,28 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     expect(await waitForTask(late)).toMatchObject({ data: "late" });
     await waitUntilDrained();
     await expect(client.get(rolledBack)).rejects.toMatchObject({ code: "not_found" });
+  });
+
+  test("BullMQ lists a relayed job, unless the relay's token may only submit it", async () => {
+    const queue = new Queue("jobs", { connection: {} }, taskmeshBackend(connectionOptions));
+    onTestFinished(() => queue.close());
+    await queue.add("own", {});
+    const relay = async (name: string) => {
+      const job = JSON.stringify({ name, data: {}, opts: { priority: 2 } });
+      const id = await insert("bullmq:jobs", job, { queue: "jobs" });
+      await waitUntilDrained();
+      return id;
+    };
+
+    const { running } = await startTestRelay({ token: tokens.admin });
+    await relay("listed");
+    await running.stop();
+    const { lines } = await startTestRelay();
+    const id = await relay("unlisted");
+
+    expect(await queue.getPrioritized()).toMatchObject([{ name: "listed" }]);
+    expect(await queue.getJob(id)).toMatchObject({ name: "unlisted" });
+    await waitFor("the relay has warned", () => lines.join().includes("the operate role"));
   });
 
   test("a commit notifies the relays, even while another transaction is open", async () => {

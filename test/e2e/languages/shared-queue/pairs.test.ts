@@ -189,15 +189,15 @@ test("BullMQ and Celery count, list and fetch only their own work", async () => 
   );
 });
 
-test("BullMQ keeps finding jobs from the outbox among native tasks", async () => {
+test("BullMQ drains a plain submission of a job, and no native task", async () => {
   await queue.pause();
   await startBullmq().waitUntilReady();
+  await client.submit("native", {}, { queue: name });
+  await client.submit(`bullmq:${name}`, { name: "mail", data: {} }, { queue: name });
 
-  for (let count = 1; count <= 4; count++) {
-    await add("native");
-    await client.submit(`bullmq:${name}`, { name: "mail", data: {} }, { queue: name });
-    expect(await queue.getWaitingCount()).toBe(count);
-  }
+  await queue.drain();
+
+  expect(await statuses()).toMatchObject({ native: ["pending"], bullmq: [] });
 });
 
 test("BullMQ does not find a native task by its ID", async () => {

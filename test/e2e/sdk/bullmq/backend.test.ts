@@ -4,25 +4,20 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";
 import { QueueEvents, setDefaultBackendFactory } from "bullmq";
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import {
   type BackendOptions,
   meshQueueName,
   taskmeshBackend,
 } from "../../../../src/sdk/bullmq/index.js";
+import { Session } from "../../../../src/sdk/bullmq/session.js";
 import { buildCli, plainEnvironment } from "../../../support/built-cli.js";
 import { RedisServer } from "../../../support/redis-server.js";
 import { runProgram } from "../../../support/run-program.js";
 import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
 import { TestTokens } from "../../../support/tokens.js";
 import { waitFor } from "../../../support/wait-for.js";
-import {
-  Application,
-  gate,
-  runAndRecordOrder,
-  type TestQueue,
-  waitForCounts,
-} from "./application.js";
+import { Application, gate, type TestQueue, waitForCounts } from "./application.js";
 import { BULL_BOARD_PROGRAM } from "./bull-board-program.js";
 import { FLOW_PROGRAMS } from "./flow-programs.js";
 import { NESTJS_PROGRAM } from "./nestjs-program.js";
@@ -171,14 +166,33 @@ describe("only on a mesh", () => {
     expect(Math.round((await queue.getRateLimitTtl()) / (365 * 86_400_000))).toBe(10);
   });
 
-  test("the priority option maps an application's priorities to levels", async () => {
-    const app = newMeshApplication("mapped", { priority: (priority) => priority / 100 });
-    const queue = app.queue();
-    await queue.add("low", {}, { priority: 900 });
-    await queue.add("high", {}, { priority: 100 });
+  test("the priority option is rejected", () => {
+    expect(() => taskmeshBackend({ nodes: "localhost:1", priority: Math.sqrt })).toThrow(
+      "priority is no longer supported: remove it",
+    );
+  });
 
-    expect((await queue.getJob("1"))?.priority).toBe(900);
-    expect(await runAndRecordOrder(app, 2)).toEqual(["high", "low"]);
+  test("a plain submission is listed when it is changed, drained or started", async () => {
+    const app = newMeshApplication("plain");
+    const queue = app.queue();
+    await queue.add("own", {});
+    const submit = (data: unknown, more = {}) =>
+      mesh.http.submit({ type: "bullmq:plain", queue: "plain", data, ...more });
+    await app.worker(() => Promise.resolve()).waitUntilReady();
+    await waitForCounts(queue, { completed: 1 });
+    await queue.pause();
+
+    await submit({ name: "drained", data: {} });
+    await queue.drain();
+    const later = await submit({ name: "promoted", data: {} }, { delayMs: 3_600_000 });
+    await (await queue.getJob(later.id))?.promote();
+    expect(await queue.count()).toBe(1);
+    await submit({ name: "odd", data: {}, id: 7, opts: { priority: -1 } });
+    await queue.resume();
+
+    await waitForCounts(queue, { completed: 3 });
+    const names = (await queue.getCompleted()).map(({ name }) => name);
+    expect([names.sort(), app.errors]).toEqual([["odd", "own", "promoted"], []]);
   });
 
   test("a scoped token runs jobs in its queue, and cannot use another", async () => {
@@ -208,9 +222,10 @@ describe("only on a mesh", () => {
     const queue = newMeshApplication("rejected").queue();
     const job = await queue.add("a", {}, { priority: 1, attempts: 2 });
 
-    newMeshApplication("rejected", { priority: () => -1 }).worker(() =>
-      Promise.reject(new Error("no")),
-    );
+    const spy = vi.spyOn(Session.prototype, "rankOf").mockReturnValue(2 ** 31);
+    onTestFinished(() => spy.mockRestore());
+
+    newMeshApplication("rejected").worker(() => Promise.reject(new Error("no")));
 
     await waitForCounts(queue, { active: 0, failed: 1 });
     expect((await queue.getJob(job.id ?? ""))?.failedReason).toMatch(/could not be stored.*: no$/);

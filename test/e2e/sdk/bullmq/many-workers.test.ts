@@ -45,10 +45,10 @@ test("a worker that the mesh rejects does not affect the others, even if it is t
 
   await Promise.all([once(worker, "completed"), app.queue().add("job", {})]);
 
-  // The backend reports each rejection, and so does BullMQ when `run()` throws.
-  const rejected = () => new Set(app.errors.map((one) => /first|last/.exec(one)?.[0]));
-  await waitFor("both rejections are reported", () => rejected().size >= 2);
-  expect(rejected()).toEqual(new Set(["first", "last"]));
+  const rejected = () => app.errors.map((one) => /first|last/.exec(one)?.[0]).sort();
+  await waitFor("both rejections are reported", () => new Set(rejected()).size >= 2);
+  await app.close();
+  expect(rejected()).toEqual(["first", "last"]);
 });
 
 test("a fetched job starts while the worker still asks whether another is coming", async () => {

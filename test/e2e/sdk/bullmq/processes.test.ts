@@ -18,9 +18,9 @@ import { TestTokens } from "../../../support/tokens.js";
 const REGISTER = "taskmesh/bullmq/register";
 const PROCESSOR = `
 import { Queue } from "bullmq";
-export default async ({ queueName, data: { connection, priority } }) => {
+export default async ({ queueName, data: { connection } }) => {
   const queue = new Queue(queueName + "-next", { connection });
-  await queue.add("next", {}, { priority }).finally(() => queue.close());
+  await queue.add("next", {}).finally(() => queue.close());
 };`;
 
 const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-bullmq-"));
@@ -81,9 +81,9 @@ async function run(
     const name = "${name}", connection = { host: "127.0.0.1", port: ${redis.port} };
     const backend = async (extra) =>
       (await import("taskmesh/bullmq")).taskmeshBackend({ ...${JSON.stringify(options)}, ...extra });
-    async function addFromSandbox(options, { factory, priority } = {}) {
+    async function addFromSandbox(options, { factory } = {}) {
       const worker = new Worker(name, process.cwd() + "/processor.mjs", { connection, ...options }, factory);
-      void new Queue(name, { connection }, factory).add("first", { connection, priority });
+      void new Queue(name, { connection }, factory).add("first", { connection });
       const { failedReason } = await new Promise((end) => worker.on("completed", end).on("failed", end));
       await worker.close();
       return failedReason ?? new Queue(name + "-next", { connection }).count();
@@ -120,11 +120,13 @@ test("a sandbox stays on Redis if that is the default backend", async () => {
   });
 });
 
-test("a sandbox rejects a priority that it cannot map", async () => {
-  const { result } = await run(`
-    setDefaultBackendFactory(await backend({ priority: (n) => n + 1 }));
-    return addFromSandbox({}, { priority: 1 });`);
-  expect(result).toContain("call setDefaultBackendFactory in the processor's file");
+test("a process fails if its worker's queue belongs to another application", async () => {
+  const body = `
+    const factory = await backend(), owner = new Queue(name, { connection }, factory);
+    await owner.add("first", {}).finally(() => owner.close());
+    new Worker(name, async () => {}, { connection: { port: 1 } }, factory).on("error", (error) => console.error(error.message));
+    return new Promise(() => {});`;
+  await expect(run(body)).rejects.toThrow(/^namespace is required[^\n]*belongs to the Redis.*\n$/);
 });
 
 test.for([

@@ -12,7 +12,7 @@ import {
   removeUnprocessedChildren,
 } from "../../../../src/sdk/bullmq/job-removal.js";
 import * as updates from "../../../../src/sdk/bullmq/job-updates.js";
-import { type Adopter, MeshQueue } from "../../../../src/sdk/bullmq/mesh-queue.js";
+import { MeshQueue } from "../../../../src/sdk/bullmq/mesh-queue.js";
 import { addJobs, type NewJob } from "../../../../src/sdk/bullmq/producer.js";
 import { upsertScheduler } from "../../../../src/sdk/bullmq/scheduler-upserts.js";
 import { advanceScheduler, removeScheduler } from "../../../../src/sdk/bullmq/schedulers.js";
@@ -29,8 +29,6 @@ import { cancel } from "./tasks.js";
 /** Only the first has job schedulers. */
 export const JOB_QUEUES = ["jobs", "mails"];
 
-/** Every job is listed from the start, so there is nothing to adopt. */
-const ADOPTER = { withAllJobs: (read) => read(), claimsReady: () => undefined } as Adopter;
 const CONSUMER = {
   options: {},
   runsOtherJob: () => false,
@@ -59,13 +57,7 @@ function openQueue(
   };
   const queues: Record<string, MeshQueue> = {};
   const open = (one: string): MeshQueue =>
-    (queues[one] ??= new MeshQueue(
-      session as unknown as Session,
-      one,
-      "bull",
-      open,
-      () => ADOPTER,
-    ));
+    (queues[one] ??= new MeshQueue(session as unknown as Session, one, "bull", open));
   return open(name);
 }
 
