@@ -159,7 +159,10 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     await queue.add("own", {});
     const relay = async (name: string) => {
       const job = JSON.stringify({ name, data: {}, opts: { priority: 2 } });
-      const id = await insert("bullmq:jobs", job, { queue: "jobs" });
+      const id = await insert("bullmq:jobs", job, {
+        queue: "jobs",
+        tracestate: "taskmesh=declared",
+      });
       await waitUntilDrained();
       return id;
     };

@@ -36,7 +36,9 @@ export abstract class JobReadCalls extends QueueWideCalls {
       const outcome = await this.#outcome(jobId);
       // The job may have been removed as it finished. `waitUntilFinished` must get that event before this response.
       if (outcome[0] === -1)
-        await Promise.all(Array.from(this.meshQueue.listeners.keys(), (reader) => reader.catchUp()));
+        await Promise.all(
+          Array.from(this.meshQueue.listeners.keys(), (reader) => reader.catchUp()),
+        );
       return outcome;
     }).catch((error: unknown): [number, string] => [-1, (error as Error).message]);
   }

@@ -1,6 +1,11 @@
 // BullMQ's calls that fetch jobs, keep their locks and end their attempts.
 import { setTimeout as sleep } from "node:timers/promises";
-import type { MinimalJob, MoveToDelayedOpts, MoveToWaitingChildrenOpts, RetryJobOpts } from "bullmq";
+import type {
+  MinimalJob,
+  MoveToDelayedOpts,
+  MoveToWaitingChildrenOpts,
+  RetryJobOpts,
+} from "bullmq";
 import { writerTracker } from "../../../rpc/calls/writer-tracker.js";
 import { monotonicMs } from "../../../worker/attempts/real-time.js";
 import { AUTOMATIC_TOKEN, Consumer, type Fetched } from "../consumer.js";
