@@ -37,6 +37,7 @@ const LAYERS = {
     ["redis", "controls", "schedules"],
     ["task"],
     ["state", "log-time"],
+    ["old-formats"],
   ],
   "src/worker": [
     ["agent", "presence", "threads"],

@@ -30,7 +30,7 @@ export type QueueErrorCode =
   | "overloaded"
   /** The call requires Redis, which is unavailable. */
   | "redis_unavailable"
-  /** A node runs an older release that does not support `field`. */
+  /** A node runs the previous release, which does not support `field`. */
   | "not_upgraded"
   /** The call was forwarded to a node that is not the leader. */
   | "not_leader"

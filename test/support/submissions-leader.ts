@@ -14,12 +14,8 @@ import { BACKOFF, NOW_MS, runningTask } from "./queue-fixtures.js";
 /**
  * @param eagerType the type of tasks that start before their submission returns. The type "refused" is always
  *   unknown.
- * @param version the active mesh version
  */
-export function submissionsLeader(
-  eagerType: string,
-  version = SUPPORTED_VERSION,
-): {
+export function submissionsLeader(eagerType: string): {
   submit(request: SubmitTasksRequest): Promise<SubmitTaskResult[]>;
 } {
   const stored = new Map<string, TaskDefinition>();
@@ -55,7 +51,7 @@ export function submissionsLeader(
     new Map(keys.flatMap((key) => [[key, idOf(key)]] as const).filter(isFound));
 
   return new Submissions({
-    ...{ table, definitions, verdicts, now: () => NOW_MS, version: () => version },
+    ...{ table, definitions, verdicts, now: () => NOW_MS, version: () => SUPPORTED_VERSION },
     proposer: {
       isClosed: false,
       lastExpiry: undefined,

@@ -46,13 +46,13 @@ export interface SubmissionDefaults {
   /** Maximum size of `data` as JSON text. */
   readonly maxDataBytes: number;
   /** Replaces it in a transaction, and for a request with `largeData`. Default: the same. */
-  readonly maxLargeDataBytes?: () => number;
+  readonly maxLargeDataBytes?: number;
   /** The scope of a submission's keys if it names none. Default: the mesh. */
   readonly keyScope?: (request: SubmitTaskRequest) => KeyScope;
 }
 
 export function maxLargeDataBytesOf(defaults: SubmissionDefaults): number {
-  return defaults.maxLargeDataBytes?.() ?? defaults.maxDataBytes;
+  return defaults.maxLargeDataBytes ?? defaults.maxDataBytes;
 }
 
 /**

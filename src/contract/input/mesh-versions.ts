@@ -2,8 +2,8 @@
 // fields, so a caller must not send them before the mesh has reached their version.
 import { QueueError } from "../errors.js";
 
-/** The version of release 0.2. Leaders do not serve an older mesh, and clients do not call one. */
-export const MINIMUM_VERSION = 4;
+/** The version of release 0.6. A leader raises an older mesh to it before it serves, and clients call no older one. */
+export const MINIMUM_VERSION = 8;
 /** Gates everything that release 0.2 would misread. docs/operations/upgrades.md lists the features. */
 export const VERSION_5 = 5;
 /** Gates everything that release 0.3 would misread. */
@@ -14,6 +14,11 @@ export const VERSION_7 = 7;
 export const VERSION_8 = 8;
 /** Gates everything that release 0.6 would misread. */
 export const VERSION_9 = 9;
+
+/** Whether a taskmesh release of this name is too old to run alongside this one. */
+export function isRetiredRelease(release: string): boolean {
+  return /^0\.[1-5]\.0$/.test(release);
+}
 
 const RETRY_AFTER_MS = 1_000;
 

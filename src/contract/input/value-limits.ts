@@ -1,19 +1,14 @@
 // The size limit of results, step values and the data of jobs. Such a value stays whole: it is one item of one log
 // entry, and one string in Redis.
-import { VERSION_8 } from "./mesh-versions.js";
 
 const MIB = 1_048_576;
 
 /** In bytes of JSON. */
 export const MAX_VALUE_BYTES = 16 * MIB;
-/** The limit before mesh version 8, and the default for the data of a native task. */
+/** The default limit for the data of a native task. */
 export const SMALL_VALUE_BYTES = MIB;
 /** Leaves room for the envelope in which a framework stores a job's data. */
 export const MAX_JOB_DATA_BYTES = MAX_VALUE_BYTES + 65_536;
-
-export function maxValueBytesAt(version: number): number {
-  return version >= VERSION_8 ? MAX_VALUE_BYTES : SMALL_VALUE_BYTES;
-}
 
 /** The most that a value of this size takes in Redis. Encryption adds a third and a header. */
 export function maxStoredBytes(bytes: number): number {
@@ -22,6 +17,5 @@ export function maxStoredBytes(bytes: number): number {
 
 /** Describes a value that exceeds its limit. Worded to follow the value's name. */
 export function tooLargeRule(bytes: number | "too many", maxBytes: number): string {
-  const upgrade = maxBytes === SMALL_VALUE_BYTES ? "upgrade and start every node, or " : "";
-  return `has ${bytes} bytes of JSON; the maximum is ${maxBytes}: ${upgrade}store it elsewhere and use a reference`;
+  return `has ${bytes} bytes of JSON; the maximum is ${maxBytes}: store it elsewhere and use a reference`;
 }

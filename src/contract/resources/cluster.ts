@@ -207,7 +207,7 @@ export const CLUSTER = table<
   redisAppliedIndex: count,
   members: list(MEMBER),
   removed: texts
-    .describe("Nodes that were drained and are no longer members. Null from an older node.")
+    .describe("Nodes that were drained and are no longer members. Null if the counts are omitted.")
     .nullable()
     .from((cluster) => cluster.removed?.ids),
   links: list(LINK),

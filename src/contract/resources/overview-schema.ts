@@ -31,7 +31,7 @@ const node = z.object({
   /** Absent in older recordings. */
   logTerms: z
     .array(z.object({ term: count, first: count, last: count }))
-    .describe("The indexes of the last 32 terms of its log. Empty for a node of an older release.")
+    .describe("The indexes of the last 32 terms of its log.")
     .optional(),
   running: count,
   concurrency: count,

@@ -36,13 +36,12 @@ export interface HealthReport extends Pick<ClusterJson, "leader" | "redis"> {
   readonly queues: ClusterJson["counts"];
   /** Empty if the mesh is healthy. */
   readonly reasons: readonly string[];
-  /** Has no effect on `status`. Older gateways omit it. */
-  readonly faultTolerance?: FaultTolerance;
-  /** Older gateways omit this and the following fields. */
-  readonly readiness?: Readiness;
-  readonly findings?: readonly MachineFinding[];
+  /** Has no effect on `status`. */
+  readonly faultTolerance: FaultTolerance;
+  readonly readiness: Readiness;
+  readonly findings: readonly MachineFinding[];
   /** Settings of the machines that should be changed. They have no effect on `status`. */
-  readonly advice?: readonly string[];
+  readonly advice: readonly string[];
 }
 
 /** Each follows the worker's name in a sentence. */
@@ -57,9 +56,9 @@ type Immutable<T> = T extends object ? { readonly [Key in keyof T]: Immutable<T[
 type OverviewJson = Immutable<z.infer<typeof overview>>;
 
 export interface Frame extends Omit<OverviewJson["frame"], "workers" | "findings"> {
-  /** Older gateways omit them. */
+  /** Absent in older recordings. */
   readonly findings?: readonly MachineFinding[];
-  /** External workers, by ID. Older gateways omit them. */
+  /** External workers, by ID. Absent in older recordings. */
   readonly workers?: readonly FrameWorker[];
 }
 

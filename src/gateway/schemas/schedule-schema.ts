@@ -141,7 +141,6 @@ function putRequestOf(
     paused: value.paused ?? false,
     resume: value.paused === false || undefined,
     misfire: value.misfire === "skip" ? MisfirePolicy.SKIP : MisfirePolicy.ONCE,
-    // Older HTTP clients send back the whole task, but only the other fields that they know.
     clear: {
       startAt: startAt === null,
       endAt: endAt === null,

@@ -25,7 +25,6 @@ import { leaderSettings } from "../leadership/leader-settings.js";
 import { LeadershipTracker } from "../context/leadership-tracker.js";
 import { withRollbackCheck } from "../leadership/rolled-back-log.js";
 import { mirrorSettings } from "../leadership/settings-mirror.js";
-import { VersionActivator } from "../leadership/version-activator.js";
 import { WorkerProbes } from "../leadership/worker-probes.js";
 import { Incarnations } from "../membership/incarnations.js";
 import {
@@ -43,7 +42,7 @@ import { createFitness, type Fitness } from "./node-fitness.js";
 import { createLogTime } from "./node-log-time.js";
 import type { NodeParts } from "./node-parts.js";
 import type { EventReporter } from "./event-log-wiring.js";
-import { MinimumVersion } from "../context/minimum-version.js";
+import { VersionActivator } from "../context/version-activator.js";
 
 /**
  * Peers elect a new leader after one election timeout, so a leader treats its role as unconfirmed after a stall
@@ -53,7 +52,6 @@ const STALL_THRESHOLD_DIVISOR = 2;
 
 /** The shared context, and the components that only the wiring uses. */
 export interface Consensus extends NodeContext {
-  readonly minimumVersion: MinimumVersion;
   readonly notices: CommitNotices;
   readonly fitness: Fitness;
   /** Called when a peer announces its address. */
@@ -121,9 +119,16 @@ export function createConsensus(
   });
   const electionTimeoutMs = config.raft.electionTicks * config.raft.tickMs;
   stalls.onStall(electionTimeoutMs / STALL_THRESHOLD_DIVISOR, () => sessions.markUnconfirmed());
-  const minimumVersion = new MinimumVersion({ raft, machine, links, logTime, logger });
+  const versions: VersionActivator = new VersionActivator({
+    ...{ raft, machine, logger },
+    leader: () => leadership.leader,
+    startClock: () => {
+      logTime.clock.startLeading();
+      return now();
+    },
+  });
   const leadership: LeadershipTracker = new LeadershipTracker({
-    ...{ raft, sessions, minimumVersion, addressOf, logger },
+    ...{ raft, sessions, versions, addressOf, logger },
     emptyCommand: () => CommandBatch.encode({ atMs: now(), commands: [] }).finish(),
     openLeader: (startIndex, onLost) => {
       logTime.clock.startLeading();
@@ -135,12 +140,6 @@ export function createConsensus(
   });
   const fitness: Fitness = createFitness(parts, { raft, links, addressOf, leadership }, restore);
   const writeSettings: () => void = mirrorSettings({ machine, leadership, redis });
-  const versions = new VersionActivator({
-    raft,
-    leader: () => leadership.leader,
-    version: machine.version,
-    logger,
-  });
   raft.onMembership(() => versions.check());
   const peerCredentials = localLinks?.credentials("calls", nodeIdAt, channel) ?? channel;
   const onIntroduction = (peer: Introduction): void => {
@@ -153,7 +152,7 @@ export function createConsensus(
   const consensus: Consensus = {
     ...parts,
     ...{ raft, machine, links, localLinks, notices, sessions, leadership, addressOf },
-    ...{ minimumVersion, fitness },
+    fitness,
     ...{ logTime, now, onIntroduction, introduce, caller, incarnations, peerCredentials },
     startIndex: new StartIndex(storage.hardState.commit, () => raft.readIndex()),
     version: () => machine.version.active,
@@ -284,7 +283,7 @@ function openLeader(
       },
     },
     committedLog: committedLog(storage, machine),
-    applier: { ...redisApplier, apply, scrubber: redis.applier.scrubber },
+    applier: { ...redisApplier, apply },
     snapshots: restore,
     reader: redis.reader,
     storeProgress: (all) => redis.progress.enqueue(all),

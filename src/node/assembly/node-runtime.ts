@@ -1,7 +1,6 @@
 // The composition root of a node, which connects Raft, the queue, the worker, Redis and gRPC. Data flows one
 // way: a command is proposed, committed and applied, and then its changes are published.
 import type { SupervisorAdvice, SupervisorProblem } from "../../contract/fitness.js";
-import { VERSION_7 } from "../../contract/input/mesh-versions.js";
 import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import type { RaftNode } from "../../raft/index.js";
 import { detachedContext } from "../api/forwarding/forwarding.js";
@@ -14,7 +13,7 @@ import type { MeshAccess } from "../../worker/agent/handler-calls.js";
 import { BackupSchedule } from "../recovery/backup-schedule.js";
 import { ExternalWorkers } from "../relay/external-workers.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
-import { QueueNames } from "../leadership/queue-names.js";
+import { QueueNames } from "../../queue/leader/changes/queue-names.js";
 import { EarlySnapshots } from "../snapshots/early-snapshots.js";
 import { createErasure, createHealth, createReads, type NodeStage } from "./node-calls.js";
 import { createSelfWatch, createEventReporter } from "./event-log-wiring.js";
@@ -32,7 +31,7 @@ import { type NodeParts, advertisedAddress } from "./node-parts.js";
 import { startCrashDetection } from "./node-presence.js";
 import { type NodeServer, serveNode } from "./node-server.js";
 import { createStatistics, type NodeStatistics } from "./node-statistics.js";
-import { takeoverFailure } from "./name-conflict.js";
+import { takeoverFailure } from "./other-processes.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
 import { LeaderLink } from "../relay/leader-link.js";
 import { SharedAttachStream } from "../relay/shared-attach-stream.js";
@@ -291,7 +290,7 @@ function createExternalWorkers(
   { machine, raft, leadership, sessions, addressOf, peerCredentials, caller }: Consensus,
 ): ExternalWorkers {
   const address = advertisedAddress(config, port);
-  const sharedStream = new SharedAttachStream();
+  const stream = new SharedAttachStream();
   return new ExternalWorkers({
     ...{ nodeId: id, address, meshId, machine, keyring, logger },
     leaseMs: shortLeaseMs(config.worker),
@@ -311,8 +310,7 @@ function createExternalWorkers(
         ...{ agent, hello, caller, sessions },
         leadership: () => leadership.leadership(),
         credentials: peerCredentials,
-        sharesConnection: true,
-        sharedStream: () => (machine.version.active >= VERSION_7 ? sharedStream : undefined),
+        stream,
       }),
   });
 }

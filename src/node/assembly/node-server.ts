@@ -40,7 +40,7 @@ import { RaftServiceService } from "../../gen/raft/v1/raft.js";
 import { nodeId } from "../../raft/index.js";
 import { LeaderOperations, leaderTaskOperations } from "../leadership/leader-operations.js";
 import { queueHandlers } from "../leadership/leader-queues.js";
-import type { QueueNames } from "../leadership/queue-names.js";
+import type { QueueNames } from "../../queue/leader/changes/queue-names.js";
 import { scheduleHandlers } from "../leadership/leader-schedules.js";
 import { variableHandlers } from "../leadership/leader-variables.js";
 import type { MembershipReconciler } from "../membership/membership-reconciler.js";
@@ -136,7 +136,7 @@ export async function serveNode(
     serveOperations("chaos", chaosHandlers(chaos, id), routing),
     membershipService(node, served.membershipReconciler, forwarder),
     createLivenessService(node, clients, (probe) => respondToProbe(parts, node, served, probe)),
-    createWorkerAttachService({ leadership, sessions, minimumVersion: node.minimumVersion, log }),
+    createWorkerAttachService({ leadership, sessions, log }),
     createExternalWorkerService({ workers: served.externalWorkers, log }),
     presence.toService(),
     raftService(node),

@@ -13,6 +13,7 @@ import { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import type { FailedResult } from "../../worker/attempts/executor/executor.js";
 import type { LogLine } from "../../worker/attempts/log-line.js";
+import { SharedAttachStream } from "../relay/shared-attach-stream.js";
 import { LeaderLink } from "../relay/leader-link.js";
 import type { Consensus } from "./node-consensus.js";
 import { createThreads, hostHello } from "./node-handlers.js";
@@ -20,7 +21,7 @@ import type { NodeParts } from "./node-parts.js";
 import type { EventReporter } from "./event-log-wiring.js";
 import { describeFailure } from "../../worker/attempts/outcome.js";
 import { AssignmentLog } from "../tracing/assignment-log.js";
-import { maxValueBytesAt } from "../../contract/input/value-limits.js";
+import { MAX_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
 export function createAgent(
   parts: NodeParts,
@@ -47,7 +48,7 @@ export function createAgent(
       handlers,
       places: host === undefined ? { thread: threads } : { thread: threads, host },
       nowMs: () => clocks.wallMs(),
-      maxResultBytes: () => maxValueBytesAt(machine.version.active),
+      maxResultBytes: () => MAX_VALUE_BYTES,
       failed: (assignment, result) => writeFailure(loggerOf(assignment), assignment, result),
       line: (assignment, line) => writeLine(loggerOf(assignment), assignment, line),
     },
@@ -106,6 +107,7 @@ export function createLeaderLink(
       fitness.monitor.sidelinedBy === "stalled" ? { kind: "unknown" } : leadership.leadership(),
     credentials: peerCredentials,
     caller,
+    stream: new SharedAttachStream(),
     hello: () => ({
       ...description,
       nodeId: id,

@@ -42,7 +42,7 @@ import { Instruments } from "../metrics/instruments.js";
 import { ensureMembership, type BootstrapOptions } from "../membership/cluster-bootstrap.js";
 import { createRegistry, startHost } from "./node-handlers.js";
 import { NodeRedis } from "../context/node-redis.js";
-import { type NodeIdentity, requireNameUnused } from "./name-conflict.js";
+import { type NodeIdentity, requireNameUnused, requireNoRetiredNode } from "./other-processes.js";
 import { runNode, type RunningNode } from "./node-runtime.js";
 import type { AssignmentLogLevel } from "../tracing/assignment-log.js";
 import type { NodeSpans } from "../tracing/node-spans.js";
@@ -155,6 +155,7 @@ async function assemble(
   await registry.start();
   const nameParts = { address, registry, storage, channel: access.channel() };
   const releaseStartLock = await claimName(options, nameParts, cleanups);
+  await requireNoRetiredNode(registry.watch.records(), nameParts.channel);
   await writer.start();
   const meshId = await bootstrapOrJoin(options, {
     ...{ address, registry, writer, storage, links, access },

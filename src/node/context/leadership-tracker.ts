@@ -7,17 +7,16 @@ import type { QueueLeader } from "../../queue/leader/leader.js";
 import type { RaftNode, SoftState } from "../../raft/index.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
 import type { LeaderSessions } from "./leader-sessions.js";
-import type { MinimumVersion } from "./minimum-version.js";
+import type { VersionActivator } from "./version-activator.js";
 import type { AppliedEntry } from "../../queue/state/queue-machine.js";
 
-/** Retry delay after Raft rejects the barrier, for example during a leadership transfer. */
-const BARRIER_RETRY_MS = 50;
-const ACTIVATION_RETRY_MS = 50;
+/** Retry delay after Raft rejects a proposal, for example during a leadership transfer. */
+const PROPOSAL_RETRY_MS = 50;
 
 export interface LeadershipOptions {
   readonly raft: RaftNode;
   readonly sessions: LeaderSessions;
-  readonly minimumVersion: MinimumVersion;
+  readonly versions: Pick<VersionActivator, "hasMinimum" | "raiseToMinimum">;
   readonly addressOf: (nodeId: string) => string | undefined;
   /** Builds the leader of a term that began with the entry at `startIndex`. */
   readonly openLeader: (startIndex: number, onLost: (reason: string) => void) => QueueLeader;
@@ -103,11 +102,11 @@ export class LeadershipTracker implements LeadershipView {
       this.#options.raft.softState.term === term;
     // Wait for the previous leader's write to Redis, because the writes of one process must not overlap.
     void this.#closing.then(async () => {
-      const { minimumVersion } = this.#options;
+      const { versions } = this.#options;
       // The leader then opens at the entry that activates the version.
-      while (isCurrent() && !minimumVersion.isReached) {
-        if (await minimumVersion.tryActivate()) return;
-        await sleep(ACTIVATION_RETRY_MS, undefined, { ref: false });
+      while (isCurrent() && !versions.hasMinimum) {
+        if (versions.raiseToMinimum()) return;
+        await sleep(PROPOSAL_RETRY_MS, undefined, { ref: false });
       }
       if (!isCurrent()) return;
       const leader = this.#options.openLeader(startIndex, (reason) => {
@@ -135,7 +134,7 @@ export class LeadershipTracker implements LeadershipView {
     if (this.#isStopped || this.#leader !== undefined || raft.softState.role !== "leader") return;
     const barrier = raft.propose(this.#options.emptyCommand());
     if (barrier.kind === "accepted") barrier.committed.catch(() => undefined);
-    else setTimeout(() => this.#proposeBarrier(), BARRIER_RETRY_MS).unref();
+    else setTimeout(() => this.#proposeBarrier(), PROPOSAL_RETRY_MS).unref();
   }
 
   #close(): void {

@@ -10,7 +10,7 @@ import { SnapshotReplaced, SnapshotContent } from "../../raft/index.js";
 import { committedLog } from "../context/committed-log.js";
 import type { NodeContext } from "../context/node-context.js";
 import { LogAudit } from "./log-audit.js";
-import { asUnavailable } from "../reads/task-reads.js";
+import { asUnavailable } from "../../queue/redis/api-errors.js";
 
 /** Contradictions beyond this limit are only counted. */
 const MAX_REPORTED_FINDINGS = 100;

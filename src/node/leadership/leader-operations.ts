@@ -18,13 +18,13 @@ import { nodeId, NodeStopped, ProposalRefused, TransferFailed } from "../../raft
 import type { LeaderClusterOperations, LeaderTaskOperations, TaskReads } from "../api/handlers.js";
 import type { NodeContext } from "../context/node-context.js";
 import type { WorkerView } from "../reads/worker-view.js";
-import { Attention, type AttentionParts } from "./attention/attention.js";
+import { Attention, type AttentionParts } from "./attention.js";
 import { Audit } from "./audit.js";
-import { BulkChanges } from "./bulk-changes.js";
-import { FamilyChanges } from "./family-changes.js";
-import { requireSameEvent } from "./repeated-events.js";
-import { TaskChanges } from "./task-changes.js";
-import { TaskExplainer } from "./why/task-explainer.js";
+import { BulkChanges } from "../../queue/leader/changes/bulk-changes.js";
+import { FamilyChanges } from "../../queue/leader/changes/family-changes.js";
+import { requireSameEvent } from "../../queue/leader/changes/repeated-events.js";
+import { TaskChanges } from "../../queue/leader/changes/task-changes.js";
+import { TaskExplainer } from "./task-explainer.js";
 import { problemFrom } from "../../rpc/transport/status.js";
 
 const RETRY_AFTER_MS = 1_000;
@@ -35,10 +35,14 @@ export function leaderTaskOperations(
   reads: TaskReads,
   onAcknowledged: (durationMs: number) => void,
 ): LeaderTaskOperations {
-  const { raft, leadership, version } = node;
+  const { raft, leadership } = node;
   const { reader, operations: operationReader, appliedWatch } = node.redis;
-  const options = { raft, leadership, version, reader, operationReader, appliedWatch };
-  const changes = new TaskChanges({ ...options, slackMs: () => raft.slackMs });
+  const commitIndex = (): number => raft.status().commit;
+  const options = { leadership, commitIndex, reader, operationReader, appliedWatch };
+  const changes = new TaskChanges({
+    ...options,
+    slackMs: () => raft.slackMs,
+  });
   const family = new FamilyChanges({ ...options, changes });
   const explainer = new TaskExplainer(node, reads);
   const creditBytes = (sender: string | undefined): number | undefined =>

@@ -1,7 +1,6 @@
 // The leader's handlers for named queues. Settings come from the log, and task counts from Redis and the
 // assignment table.
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
-import { VERSION_8 } from "../../contract/input/mesh-versions.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
 import { lineName } from "../../queue/task/backlog-query.js";
 import type { Handlers } from "../api/handlers.js";
@@ -16,9 +15,10 @@ import { QueueError, requireThat } from "../../contract/errors.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { NodeContext } from "../context/node-context.js";
 import { readCurrent } from "../reads/catch-up.js";
-import { asUnavailable, type NodeTaskReads, unlessUnavailable } from "../reads/task-reads.js";
+import { asUnavailable, unlessUnavailable } from "../../queue/redis/api-errors.js";
+import type { NodeTaskReads } from "../reads/task-reads.js";
 import type { VariableHandlers } from "./leader-variables.js";
-import type { QueueNames } from "./queue-names.js";
+import type { QueueNames } from "../../queue/leader/changes/queue-names.js";
 
 const MAX_PAGE_SIZE = 1_000;
 const DEFAULT_PAGE_SIZE = 100;
@@ -56,8 +56,7 @@ export function queueHandlers(
           "redis_unavailable",
           "the counts are in Redis, which is unavailable or is being rebuilt",
         );
-      const countsType = type !== undefined && machine.version.active >= VERSION_8;
-      const ofType = countsType ? await countType(node, name, type, queue?.counts) : {};
+      const ofType = type === undefined ? {} : await countType(node, name, type, queue?.counts);
       const nowMs = Math.floor(now());
       const nextStartMs = machine.queues.nextStartMs(name, type);
       const workerTasks = new Set(

@@ -38,7 +38,7 @@ export function leaderSettings(config: Config): LeaderSettings {
         jitter,
       },
       maxDataBytes: maxBodyBytes(limits),
-      maxLargeDataBytes: () => maxJobDataBytes(limits),
+      maxLargeDataBytes: maxJobDataBytes(limits),
     },
   };
 }

@@ -15,8 +15,7 @@ import type { TaskReader } from "../../queue/redis/reader.js";
 import type { VariableReader } from "../../queue/redis/variable-reader.js";
 import { problemFrom } from "../../rpc/transport/status.js";
 import type { Handlers } from "../api/handlers.js";
-import { asUnavailable } from "../reads/task-reads.js";
-import { requireVersion5 } from "../../contract/input/mesh-versions.js";
+import { asUnavailable } from "../../queue/redis/api-errors.js";
 
 const EMPTY_WRITE = VariableWrite.decode(new Uint8Array());
 
@@ -29,8 +28,6 @@ export interface VariableHandlersOptions {
   readonly queries: Pick<QueryReader, "query">;
   /** Resolves with a log index that includes every acknowledged write, once Redis has applied it. */
   readonly waitForAcknowledged: () => Promise<number>;
-  /** The active mesh version. */
-  readonly version: () => number;
   readonly now: () => number;
 }
 
@@ -40,7 +37,7 @@ export type VariableHandlers = Pick<
 >;
 
 export function variableHandlers(options: VariableHandlersOptions): VariableHandlers {
-  const { leadership, reader, variables, queries, waitForAcknowledged, version, now } = options;
+  const { leadership, reader, variables, queries, waitForAcknowledged, now } = options;
 
   function check({ name, selectors }: ReadVariablesRequest): void {
     leadership.requireLeader();
@@ -57,7 +54,6 @@ export function variableHandlers(options: VariableHandlersOptions): VariableHand
     transact: (request) => leadership.requireLeader().transactions.transact(request, problemFrom),
     queryQueue: async (request) => {
       leadership.requireLeader();
-      requireVersion5(version(), "queryQueue");
       try {
         const results = await reader.readAtIndex(await waitForAcknowledged(), () =>
           queries.query(request, now()),

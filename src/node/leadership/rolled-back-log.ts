@@ -53,6 +53,8 @@ export function withRollbackCheck(
     isChecked = true;
   };
   return {
+    scrubber: applier.scrubber,
+    convert: applier.convert?.bind(applier),
     checkPermissions: () => applier.checkPermissions(),
     apply: (entries) => applier.apply(entries),
     appliedIndex: async () => {

@@ -2,7 +2,6 @@
 // dead or drained voters. membership-plan.ts decides the changes, and this module makes them one at a time.
 import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import type { JoinMeshResponse } from "../../gen/mesh/v1/membership_service.js";
-import { FIRST_VERSION } from "../../queue/state/mesh-version.js";
 import {
   type Member,
   nodeId,
@@ -64,11 +63,8 @@ export class MembershipReconciler {
    */
   async join(request: JoinRequest & { readonly speaks: number }): Promise<JoinMeshResponse> {
     const { version, raft } = this.#node;
-    const speaks = Math.max(FIRST_VERSION, request.speaks);
-    if (speaks < version()) {
-      const reason =
-        `the mesh uses version ${version()}, but ${request.id} supports only up to ` +
-        `${speaks}: upgrade the node`;
+    if (request.speaks < version()) {
+      const reason = `the mesh uses version ${version()}, which ${request.id} does not support: upgrade the node`;
       return { admitted: false, reason, incarnation: 0 };
     }
     const admission = this.#joins.add(request, () => this.#describeObstacle(request.id));

@@ -14,7 +14,7 @@ import type { Member, RaftStatus } from "../../raft/index.js";
 import type { ClusterReads } from "../api/handlers.js";
 import type { NodeContext } from "../context/node-context.js";
 import { BRIEF_CATCH_UP_TIMEOUT_MS, readCurrent } from "./catch-up.js";
-import { unlessUnavailable } from "./task-reads.js";
+import { unlessUnavailable } from "../../queue/redis/api-errors.js";
 import { WorkerView } from "./worker-view.js";
 import { maxBodyBytes } from "../../platform/config/scheduling-schema.js";
 

@@ -4,7 +4,7 @@ import { readOldestFinished } from "../../queue/redis/oldest-finished.js";
 import { explainRetained } from "../../queue/why/retained.js";
 import type { NodeContext } from "../context/node-context.js";
 import { readCurrent } from "./catch-up.js";
-import { unlessUnavailable } from "./task-reads.js";
+import { unlessUnavailable } from "../../queue/redis/api-errors.js";
 import type { ReadRetained } from "../api/retained-notes.js";
 
 const MAX_QUEUES = 200;

@@ -106,8 +106,8 @@ export class TaskDepthReader {
     const counts = new Map<string, number>();
     let after: string | undefined = "";
     for (let counted = 0; after !== undefined && counted < MAX_LINES; counted += PAGE_SIZE) {
-      const lines: readonly string[] | "indexing" = await reader.pendingLines(after, PAGE_SIZE);
-      if (lines === "indexing" || lines.length === 0) break;
+      const lines: readonly string[] = await reader.pendingLines(after, PAGE_SIZE);
+      if (lines.length === 0) break;
       const sizes = await reader.lineSizes(lines);
       for (const [at, { type }] of lines.map(parseLineName).entries())
         counts.set(type, (counts.get(type) ?? 0) + (sizes[at]?.[0] ?? 0));

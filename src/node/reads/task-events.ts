@@ -23,7 +23,7 @@ import { NoLeader } from "../../raft/index.js";
 import { MAX_WATCH_FILTER_ITEMS } from "../../rpc/transport/fixed-limits.js";
 import { isAborted } from "../../rpc/transport/is-aborted.js";
 import { oncePerObject } from "../api/server/stream-call.js";
-import { requireQueueName } from "./task-filter.js";
+import { requireQueueName } from "../../queue/redis/search/request-filter.js";
 import { recentIndex } from "./catch-up.js";
 
 /** How often a batched watch reports its position if nothing matched. */

@@ -37,13 +37,7 @@ import {
 } from "../../contract/errors.js";
 import { MAX_APPENDED_LENGTH, MAX_APPENDED_LINES } from "../../contract/jobs.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
-import {
-  InvalidCursor,
-  isRedisFailure,
-  RedisBehind,
-  RedisDamaged,
-  RedisRefused,
-} from "../../queue/redis/errors.js";
+import { isRedisFailure, RedisBehind, RedisDamaged } from "../../queue/redis/errors.js";
 import type { LogReader } from "../../queue/redis/log-reader.js";
 import { filtersByKey } from "../../queue/redis/search/task-filter.js";
 import type { TaskReader } from "../../queue/redis/reader.js";
@@ -52,16 +46,21 @@ import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.j
 import { taskFromLog } from "../../queue/task/task-from-log.js";
 import { NodeStopped, NoLeader, type RaftNode } from "../../raft/index.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
-import { VERSION_6 } from "../../contract/input/mesh-versions.js";
 import { checkFromStep, undoUnsupportedError } from "../../queue/task/step-rules.js";
-import { publicPage } from "./step-listing.js";
+import { publicPage } from "../../queue/redis/steps/step-listing.js";
 import { BRIEF_CATCH_UP_TIMEOUT_MS, highestSeenIndex, recentIndex } from "./catch-up.js";
 import { FinishWaiter } from "./finish-waiter.js";
 import type { TaskEvents } from "./task-events.js";
-import { changeableBy, listFilterOf, orderOf, taskFilterOf } from "./task-filter.js";
+import {
+  changeableBy,
+  listFilterOf,
+  orderOf,
+  taskFilterOf,
+} from "../../queue/redis/search/request-filter.js";
 import type { TaskFeed } from "./task-feed.js";
 import type { ListTaskStepsRequest, ListTaskStepsResponse } from "../../gen/mesh/v1/steps.js";
 import { needsUndoSupport } from "../../queue/state/step-markers.js";
+import { asUnavailable, throwApiError } from "../../queue/redis/api-errors.js";
 
 const DEFAULT_PAGE_SIZE = 50;
 const MAX_PAGE_SIZE = 1_000;
@@ -75,7 +74,7 @@ const RETRY_AFTER_MS = 1_000;
 
 export interface TaskReadsOptions {
   readonly raft: Pick<RaftNode, "readIndex">;
-  readonly machine: Pick<QueueMachine, "version" | "appliedIndex" | "definitions" | "table">;
+  readonly machine: Pick<QueueMachine, "appliedIndex" | "definitions" | "table">;
   readonly reader: Pick<
     TaskReader,
     "readAtIndex" | "getTask" | "getSteps" | "list" | "count" | "deadLetterGroups"
@@ -253,10 +252,7 @@ export class NodeTaskReads implements TaskReads {
       if (!supportsUndo && stored.page.steps.some(needsUndoSupport)) throw undoUnsupportedError(id);
       return { ...stored.page, suspendedFence: stored.suspendedFence };
     };
-    const preview =
-      fromStep === undefined
-        ? undefined
-        : { id, fromStep, includesNested: machine.version.active >= VERSION_6 };
+    const preview = fromStep === undefined ? undefined : { id, fromStep };
     return fence === 0 ? publicPage(cursor, read, preview) : read(cursor);
   }
 
@@ -435,37 +431,4 @@ export class NodeTaskReads implements TaskReads {
 function pageLimit(requested: number, defaultLimit: number): number {
   if (requested <= MAX_PAGE_SIZE) return requested === 0 ? defaultLimit : requested;
   throw new QueueError("invalid_field", `limit must be 1 to ${MAX_PAGE_SIZE}`, { field: "limit" });
-}
-
-function throwApiError(error: unknown): never {
-  throw toApiError(error);
-}
-
-/** Converts an error from reading a page into an API error. */
-export function toApiError(error: unknown): unknown {
-  if (!(error instanceof InvalidCursor)) return asUnavailable(error);
-  return new QueueError("invalid_cursor", error.message, { field: "cursor" });
-}
-
-/** Converts a Redis failure into "redis_unavailable", and returns other errors unchanged. */
-export function asUnavailable(error: unknown): unknown {
-  if (!isRedisFailure(error)) return error;
-  const message =
-    error instanceof RedisBehind
-      ? `Redis is unavailable or catching up: it has applied entry ${error.applied} of ${error.expected}`
-      : error instanceof RedisRefused
-        ? `${error.message}: reads fail until this is fixed`
-        : "the read failed because Redis is unavailable";
-  return new QueueError("redis_unavailable", message, {
-    retryAfterMs: RETRY_AFTER_MS,
-    cause: error,
-  });
-}
-
-/** Resolves with undefined if Redis is unavailable or rejects the read. */
-export function unlessUnavailable<T>(read: Promise<T>): Promise<T | undefined> {
-  return read.catch((error: unknown) => {
-    if (!isRedisFailure(error)) throw error;
-    return undefined;
-  });
 }

@@ -23,7 +23,7 @@ const manifestSchema = z.object({
   commit: z.int(),
   snapshotIndex: z.int(),
   takenAt: z.string(),
-  /** Absent if the log has no changes, and in backups of release 0.3 or earlier. */
+  /** Absent if the log has no changes, and in the oldest backups. */
   lastEntryAt: z.string().optional(),
   version: z.string(),
 });

@@ -1,5 +1,6 @@
 // Queues the tasks that are assigned to an external worker but not yet sent, because their definition is
 // missing or the stream is busy. One message is sent at a time, so that leases get through.
+import { MAX_VALUE_BYTES } from "../../contract/input/value-limits.js";
 import { approximateTaskBytes } from "../../contract/input/request-limits.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
 import type { TaskAssignments, TaskToRun } from "../../gen/mesh/v1/external_worker_service.js";
@@ -27,8 +28,6 @@ export interface DeliveriesOptions extends DefinitionSources {
   readonly handBack: (running: RunningTask) => void;
   /** Whether the queue runs the tasks of each key in order. Default: none does. */
   readonly isOrdered?: ((queue: string) => boolean) | undefined;
-  /** Depends on the mesh version. Default: what every mesh accepts. */
-  readonly maxResultBytes?: (() => number) | undefined;
   /** Default: definitions are not encrypted. */
   readonly keyring?: Keyring | undefined;
   readonly logger: Pick<Logger, "debug" | "info">;
@@ -61,7 +60,6 @@ export class Deliveries extends DefinitionQueue {
             running,
             definition,
             hasOrderedKey(running, definition, this.#options.isOrdered),
-            this.#options.maxResultBytes?.(),
           ),
         );
       return true;
@@ -92,7 +90,6 @@ function taskToRun(
   { assignment, fence }: RunningTask,
   definition: TaskDefinition,
   isOrdered: boolean,
-  maxResultBytes: number | undefined,
 ): TaskToRun {
   const { taskId, attempt, maxAttempts, deadlineAtMs } = assignment;
   const { type, data, timeoutMs, traceparent, tracestate, after } = definition;
@@ -110,7 +107,7 @@ function taskToRun(
     after,
     createdAtMs: definition.createdAtMs,
     backoff: definition.backoff,
-    maxResultBytes,
+    maxResultBytes: MAX_VALUE_BYTES,
     // A listed task is marked as edited if it has variables or children, which its worker must read as well.
     resumed: assignment.resumed ?? (assignment.place === undefined ? undefined : definition.edited),
     ordered: isOrdered ? true : undefined,

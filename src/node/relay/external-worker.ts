@@ -39,7 +39,6 @@ import {
 import type { LeaderLink, LinkChannel, LinkedAgent } from "./leader-link.js";
 import { Deliveries, type DeliveriesOptions } from "./deliveries.js";
 import { LineLimiter, sanitizeReport } from "./report-limits.js";
-import { SMALL_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
 export type AttemptChange = Extract<QueueChange, { readonly running: RunningTask | undefined }>;
 
@@ -65,8 +64,6 @@ export interface ExternalWorkerOptions extends Omit<
   /** Newest entry that the table knows. */
   readonly appliedIndex: () => number;
   readonly link: (agent: LinkedAgent, hello: () => WorkerHello) => WorkerLink;
-  /** Whether the mesh version lets workers share streams. */
-  readonly supportsSharing: () => boolean;
   /** Converts the worker's hello for the leader. */
   readonly toLeaderHello: (hello: ExternalWorkerHello) => WorkerHello;
   readonly welcome: () => WorkerWelcome;
@@ -134,15 +131,6 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
   /** Identifies its stream, which other workers may share. */
   get stream(): object {
     return this.#options.connection.sharedStream ?? this;
-  }
-
-  get #isShared(): boolean {
-    return this.#options.connection.sharedStream !== undefined && this.#options.supportsSharing();
-  }
-
-  /** Call once the mesh supports shared streams. */
-  announceSharing(): void {
-    if (this.#isShared) this.repeatWelcome();
   }
 
   /** Without a leader, the worker is welcomed once there is one. */
@@ -232,9 +220,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
         break;
       case "reports": {
         const ownReports = message.value.reports.filter((one) => this.#isOwnAttempt(one));
-        const maxBytes = this.#options.maxResultBytes?.() ?? SMALL_VALUE_BYTES;
-        if (ownReports.length > 0)
-          channel.sendReports(ownReports.map((report) => sanitizeReport(report, maxBytes)));
+        if (ownReports.length > 0) channel.sendReports(ownReports.map(sanitizeReport));
         break;
       }
       case "progress":
@@ -295,7 +281,7 @@ export class ExternalWorker implements WorkerRelay, LinkedAgent {
 
   #sendWelcome(): void {
     const { connection, welcome } = this.#options;
-    const shared = this.#isShared || undefined;
+    const shared = connection.sharedStream === undefined ? undefined : true;
     connection.send({ $case: "welcome", value: { ...welcome(), shared } });
   }
 

@@ -12,14 +12,12 @@ import type {
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { externalWorkerId } from "../../contract/input/identifiers.js";
 import { QueueError } from "../../contract/errors.js";
-import { VERSION_7 } from "../../contract/input/mesh-versions.js";
 import { MAX_NODE_WORKERS } from "../../contract/worker-protocol.js";
 import { sidelinedError } from "../api/forwarding/detour.js";
 import { ClientQuota } from "../../rpc/transport/client-quota.js";
 import type { NodeFitness } from "../api/handlers.js";
 import type { AppliedEntry, QueueMachine } from "../../queue/state/queue-machine.js";
 import { ExternalWorker, type ExternalWorkerOptions } from "./external-worker.js";
-import { maxValueBytesAt } from "../../contract/input/value-limits.js";
 
 /** Maximum streams per node. A rejected worker tries the next node. */
 const MAX_STREAMS = 1_000;
@@ -39,7 +37,7 @@ export interface ExternalWorkersOptions extends Pick<
   /** For workers that request the default long lease. */
   readonly longLeaseMs: number;
   readonly fastTakeover: boolean;
-  readonly machine: Pick<QueueMachine, "table" | "definitions" | "appliedIndex" | "version">;
+  readonly machine: Pick<QueueMachine, "table" | "definitions" | "appliedIndex">;
   /** host:port of this node, and then of the other members. */
   readonly addresses: () => readonly string[];
 }
@@ -54,7 +52,6 @@ export class ExternalWorkers implements ExternalWorkerBackend {
   /** The number that identifies each stream to the leader, and how many workers it has. */
   readonly #streams = new Map<object | undefined, { readonly number: number; workers: number }>();
   #lastStreamNumber = 0;
-  #hasAnnouncedSharing = false;
   #announcedAddresses = "";
   #isStopped = false;
   #sidelinedBy: NodeFitness["sidelinedBy"];
@@ -86,8 +83,6 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     const leaseMs = hello.longLeaseMs === 0 ? this.#options.longLeaseMs : hello.longLeaseMs;
     const worker: ExternalWorker = new ExternalWorker({
       ...{ id, connection, fetchDefinitions, keyring, link, logger },
-      supportsSharing: this.#supportsSharing,
-      maxResultBytes: () => maxValueBytesAt(machine.version.active),
       isOrdered: this.#options.isOrdered,
       hello: this.#withoutForeignIndex(hello),
       table: machine.table,
@@ -116,7 +111,6 @@ export class ExternalWorkers implements ExternalWorkerBackend {
 
   /** Passes an applied entry's changes to the affected workers. */
   entryApplied({ index, changes }: AppliedEntry): void {
-    this.#announceSharing();
     if (this.#workers.size === 0) return;
     const affected = new Set<ExternalWorker>();
     for (const change of changes) {
@@ -132,7 +126,6 @@ export class ExternalWorkers implements ExternalWorkerBackend {
 
   /** Call after a snapshot has replaced the tables, as of `index`. */
   onRestored(index: number): void {
-    this.#announceSharing();
     for (const worker of this.#workers.values()) worker.reconcile(index);
     this.#startCaughtUpWorkers(index);
   }
@@ -173,14 +166,6 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     if (this.#sentAway.size >= MAX_NODE_WORKERS) this.#sentAway.clear();
     this.#sentAway.add(id);
     return true;
-  }
-
-  readonly #supportsSharing = (): boolean => this.#options.machine.version.active >= VERSION_7;
-
-  #announceSharing(): void {
-    if (this.#hasAnnouncedSharing || !this.#supportsSharing()) return;
-    this.#hasAnnouncedSharing = true;
-    for (const worker of this.#workers.values()) worker.announceSharing();
   }
 
   #countOnStream({ stream }: ExternalWorker, change: 1 | -1): void {

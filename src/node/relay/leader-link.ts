@@ -4,7 +4,6 @@
 import { type ChannelCredentials, credentials } from "@grpc/grpc-js";
 import { QueueError } from "../../contract/errors.js";
 import {
-  type AttachResponse,
   type LeaseGrant,
   type WorkerHello,
   WorkerServiceClient,
@@ -53,10 +52,7 @@ export interface LeaderLinkOptions {
   readonly caller?: Caller | undefined;
   /** Default: no TLS. */
   readonly credentials?: ChannelCredentials | undefined;
-  /** Whether to share a connection with this process's other links that set this. Default: false. */
-  readonly sharesConnection?: boolean;
-  /** Default, or if it returns undefined: the link opens its own stream. */
-  readonly sharedStream?: () => SharedAttachStream | undefined;
+  readonly stream: SharedAttachStream;
 }
 
 interface Attachment {
@@ -159,30 +155,10 @@ function connectByStream(
   const dial = (): WorkerServiceClient =>
     new WorkerServiceClient(address, channelCredentials, {
       ...NODE_CHANNEL_OPTIONS,
-      "grpc.use_local_subchannel_pool": options.sharesConnection === true ? 0 : 1,
+      "grpc.use_local_subchannel_pool": 1,
       interceptors: identityInterceptors(options.caller, id),
     });
-  const shared = options.sharedStream?.();
-  if (shared !== undefined) return shared.connect(`${id}@${address}`, dial, listener);
-  const client = dial();
-  const stream = client.attach();
-  stream.on("data", ({ kind }: AttachResponse) => {
-    if (kind?.$case === "lease") listener.leaseGranted(kind.value);
-  });
-  stream.on("drain", () => listener.onDrain());
-  stream.on("error", () => listener.onClose());
-  stream.on("end", () => listener.onClose());
-  return {
-    isFull: () => stream.writableNeedDrain,
-    send: (kind) => {
-      if (stream.writable) stream.write({ kind });
-    },
-    close: () => {
-      stream.end();
-      stream.cancel();
-      client.close();
-    },
-  };
+  return options.stream.connect(`${id}@${address}`, dial, listener);
 }
 
 /** Each message is delivered in a microtask, so that neither side is re-entered, as with a stream. */

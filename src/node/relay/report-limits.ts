@@ -1,5 +1,6 @@
 // Applies the limits of a node's own worker to an external worker's reports. That worker is an untrusted
 // program, and others read its output.
+import { MAX_VALUE_BYTES } from "../../contract/input/value-limits.js";
 import type { ErrorDetails } from "../../gen/mesh/v1/task.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
@@ -27,21 +28,18 @@ const LEVELS: ReadonlySet<string> = new Set<LogLevel>(["debug", "info", "warn", 
 const MAX_CLOCK_ERROR_MS = 86_400_000;
 
 /** Truncates a report to the limits of the log. An invalid result becomes a non-retryable failure. */
-export function sanitizeReport(report: TaskReport, maxResultBytes: number): TaskReport {
-  return { ...report, outcome: sanitizeOutcome(report.outcome, maxResultBytes) };
+export function sanitizeReport(report: TaskReport): TaskReport {
+  return { ...report, outcome: sanitizeOutcome(report.outcome) };
 }
 
-function sanitizeOutcome(
-  outcome: TaskReport["outcome"],
-  maxResultBytes: number,
-): TaskReport["outcome"] {
+function sanitizeOutcome(outcome: TaskReport["outcome"]): TaskReport["outcome"] {
   switch (outcome?.$case) {
     case undefined: {
       const message = "the worker reported an unknown outcome";
       return { $case: "failure", value: failure("UnusableReport", message, true) };
     }
     case "result": {
-      const checked = resultOfJson(outcome.value, maxResultBytes);
+      const checked = resultOfJson(outcome.value, MAX_VALUE_BYTES);
       if (checked.kind !== "failure") return outcome;
       return { $case: "failure", value: checked.failure };
     }

@@ -24,8 +24,7 @@ import type { RaftNode, RaftStorage } from "../../raft/index.js";
 import type { PeerPool } from "../../rpc/transport/client-pool.js";
 import { stubOf, tryPeer } from "../../rpc/transport/unary-client.js";
 import type { Compaction } from "../api/handlers.js";
-import { asUnavailable } from "../reads/task-reads.js";
-import { requireVersion5, VERSION_5 } from "../../contract/input/mesh-versions.js";
+import { asUnavailable } from "../../queue/redis/api-errors.js";
 
 /**
  * Fractions of the deadline. At the first, the current position is marked. At the second, the history up to the
@@ -63,12 +62,11 @@ export interface ErasureParts {
   readonly redis: {
     readonly erasure: RedisErasure;
     readonly reader: Pick<TaskReader, "reclaimable">;
-    readonly appliedWatch: Pick<AppliedIndexWatch, "appliedIndex">;
+    readonly appliedWatch: Pick<AppliedIndexWatch, "appliedIndex" | "waitFor">;
   };
   /** Voters and learners. */
   readonly members: () => readonly { readonly id: string; readonly address: string }[];
   readonly peers: () => PeerPool;
-  readonly version: () => number;
   /** Milliseconds since the epoch. */
   readonly now: () => number;
   readonly logger: Logger;
@@ -94,10 +92,9 @@ export class Erasure implements Compaction {
     this.#stopping.abort();
   }
 
-  /** @throws QueueError "not_leader", "not_upgraded", "redis_unavailable" */
+  /** @throws QueueError "not_leader", "redis_unavailable" */
   async compact(signal: AbortSignal): Promise<CompactResponse> {
-    const { version, log, members } = this.#parts;
-    requireVersion5(version(), "compact");
+    const { log, members } = this.#parts;
     try {
       // Committing an entry proves that Redis has applied every acknowledged deletion.
       await this.#expire({});
@@ -203,14 +200,11 @@ export class Erasure implements Compaction {
 
   /** Removes what would otherwise enter the next snapshots, and returns the time of Redis's last erasure. */
   async #checkRedis(): Promise<number | undefined> {
-    const { leadership, redis, version, deadlineMs, now } = this.#parts;
+    const { leadership, redis, deadlineMs, now } = this.#parts;
     if (leadership.leader === undefined) return undefined;
-    if (version() >= VERSION_5) {
-      await this.#removeExpiredKeys();
-      // The scan is unnecessary if every response expires early enough.
-      if ((1 - ERASE_AT) * deadlineMs < 2 * MAX_OPERATION_LIFETIME_MS)
-        await this.#redactResponses();
-    }
+    await this.#removeExpiredKeys();
+    // The scan is unnecessary if every response expires early enough.
+    if ((1 - ERASE_AT) * deadlineMs < 2 * MAX_OPERATION_LIFETIME_MS) await this.#redactResponses();
     return redis.erasure.erasedThroughMs(this.#oldestEntryMs() ?? now());
   }
 
@@ -242,7 +236,7 @@ export class Erasure implements Compaction {
 
   async #waitForRedis(index: number): Promise<void> {
     const { appliedWatch } = this.#parts.redis;
-    if (await this.#waitUntil(() => appliedWatch.appliedIndex >= index)) return;
+    if (await appliedWatch.waitFor(index, CATCH_UP_TIMEOUT_MS, this.#stopping.signal)) return;
     const message = `Redis is unavailable, or has not applied entry ${index}`;
     throw new QueueError("redis_unavailable", message);
   }

@@ -3,15 +3,11 @@
 /** Above this share of maxmemory, a burst of writes can trigger evictions at any moment. */
 const NEARLY_FULL = 0.8;
 
-/** Describes what the policy evicts. Undefined if it evicts nothing. */
+/** Undefined unless the policy evicts tasks. */
 export function evictionWarning(info: string): string | undefined {
   const policy = policyOf(info);
-  if (policy === "noeviction") return undefined;
-  const effect = evictsOnlyVolatileKeys(info)
-    ? "it evicts only keys with a TTL. Tasks are safe, but older taskmesh releases can fail to " +
-      "find nodes or take snapshots"
-    : "it evicts tasks instead of rejecting writes; set maxmemory-policy to noeviction";
-  return `Redis has maxmemory-policy ${policy}: when full, ${effect}`;
+  if (policy === "noeviction" || evictsOnlyVolatileKeys(info)) return undefined;
+  return `Redis has maxmemory-policy ${policy}: when full, it evicts tasks instead of rejecting writes; set maxmemory-policy to noeviction`;
 }
 
 export function evictsOnlyVolatileKeys(info: string): boolean {

@@ -21,7 +21,6 @@ import {
   limitPathsOf,
   LIMIT_PATHS,
 } from "../../contract/resources/queue.js";
-import { SUPPORTED_VERSION } from "../state/mesh-version.js";
 import { checkedRetention, checkType } from "../../contract/input/define-task.js";
 import {
   DEFAULT_WEIGHT,
@@ -31,7 +30,6 @@ import {
   isEqualLimits,
   mergeLimits,
 } from "../state/queue-table.js";
-import { requireVersion5, VERSION_5, VERSION_8 } from "../../contract/input/mesh-versions.js";
 import type { OperationLog, OperationOutcome } from "../state/operation-table.js";
 
 /** Maximum changes waiting for the log. */
@@ -43,15 +41,9 @@ type QueueOperations = Pick<OperationLog, "run" | "reject">;
 export class QueueControls {
   readonly #table: QueueTable;
   readonly #operations: QueueOperations;
-  readonly #version: () => number;
   #inFlight = 0;
 
-  constructor(
-    table: QueueTable,
-    operations: QueueOperations,
-    version = (): number => SUPPORTED_VERSION,
-  ) {
-    this.#version = version;
+  constructor(table: QueueTable, operations: QueueOperations) {
     this.#table = table;
     this.#operations = operations;
   }
@@ -81,7 +73,6 @@ export class QueueControls {
       "limits",
       "must set a limit: omitted ones stay, unless `only` names them",
     );
-    requireVersion5(this.#version(), "limits");
     const isKnown = only.split(",").every((path) => LIMIT_PATHS.includes(path));
     requireThat(isKnown, "only", `must name some of ${LIMIT_PATHS.join(", ")}`);
     const resolved = resolvedLimits(limits);
@@ -121,7 +112,6 @@ export class QueueControls {
     const { name, type } = command;
     requireThat(isName(name), "name", NAME_RULE);
     if (type !== undefined) checkType(type);
-    const value = this.#version() >= VERSION_8 ? command : { ...command, type: undefined };
     if (this.#inFlight >= MAX_CHANGES_IN_FLIGHT) {
       const message = "too many queue changes are in flight";
       throw new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
@@ -132,7 +122,7 @@ export class QueueControls {
     this.#inFlight += 1;
     try {
       return decodeControls(
-        await this.#operations.run(operation, { $case: "configureQueue", value }),
+        await this.#operations.run(operation, { $case: "configureQueue", value: command }),
       );
     } finally {
       this.#inFlight -= 1;
@@ -241,7 +231,6 @@ const UNCONFIGURED: QueueLimits = { ...NO_LIMITS, weight: 0 };
 export function configuredChanges(
   table: Pick<QueueTable, "get" | "all">,
   configuration: ReadonlyMap<string, QueueLimits>,
-  version: number = SUPPORTED_VERSION,
 ): readonly ConfigureQueueCommand[] {
   const changes: ConfigureQueueCommand[] = [];
   for (const [name, configuredLimits] of configuration) {
@@ -249,7 +238,6 @@ export function configuredChanges(
       ...configuredLimits,
       perKey: hasKeyLimits(configuredLimits.perKey) ? configuredLimits.perKey : undefined,
       retention: hasRetention(configuredLimits.retention) ? configuredLimits.retention : undefined,
-      workerWaitMs: version >= VERSION_5 ? configuredLimits.workerWaitMs : undefined,
     });
     const previous = table.get(name)?.configured;
     if (previous !== undefined && isEqualLimits(previous, limits)) continue;

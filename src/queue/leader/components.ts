@@ -45,8 +45,7 @@ import { VariableQuota } from "./requests/variable-quota.js";
 import { VariableWriter } from "./requests/variable-writer.js";
 import { Verdicts } from "./redis-pipeline/verdicts.js";
 import { WorkerDirectory } from "./scheduler/worker-directory.js";
-import { maxLargeDataBytesOf } from "../../contract/input/define-task.js";
-import { VERSION_5, VERSION_8, VERSION_9 } from "../../contract/input/mesh-versions.js";
+import { VERSION_9 } from "../../contract/input/mesh-versions.js";
 
 /** Builds log entries: it batches commands, and assigns pending tasks to the workers' free slots. */
 export type Scheduler = Readonly<ReturnType<typeof createScheduler>>;
@@ -54,7 +53,7 @@ export type Scheduler = Readonly<ReturnType<typeof createScheduler>>;
 /** @param propose called at the end of each event loop iteration in which the trigger was requested */
 export function createScheduler(parts: ResolvedLeaderParts, propose: () => void) {
   const { settings, table, queues, operations, drains, suspensions } = parts;
-  const { now, monotonicMs, version } = parts;
+  const { now, monotonicMs } = parts;
   const log = new MeteredLog(parts.log);
   // Request a run whenever there may be something to propose.
   const proposalTrigger = new CoalescingTrigger(propose);
@@ -80,7 +79,6 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     monotonicMs,
     pending,
     proposalTrigger,
-    isReplicated: () => parts.aborted !== undefined && version() >= VERSION_5,
     propose: (attempts) => proposer.command({ $case: "releaseHolds", value: { attempts } }),
   });
   const speculativeState = new SpeculativeState({
@@ -114,7 +112,7 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     log,
     proposalTrigger,
     speculativeState,
-    predictor: new TransactionPredictor({ pending, gates, version }),
+    predictor: new TransactionPredictor({ pending, gates }),
     // These components decide which tasks may start.
     pending,
     gates,
@@ -239,10 +237,6 @@ export function createRequestHandlers(
         version() < VERSION_9
           ? KeyScope.MESH
           : (parts.schedules.keyScopeOf(request) ?? KeyScope.TYPE),
-      maxLargeDataBytes: (): number =>
-        version() >= VERSION_8
-          ? maxLargeDataBytesOf(settings.defaults)
-          : settings.defaults.maxDataBytes,
     },
   };
   const submissions = new Submissions(handlerParts);
@@ -258,7 +252,7 @@ export function createRequestHandlers(
     steps: new StepRecorder(handlerParts),
     variables: new VariableWriter(handlerParts),
     transactions: new Transactions(handlerParts),
-    queues: new QueueControls(parts.queues, operations, version),
+    queues: new QueueControls(parts.queues, operations),
     schedules: new Schedules({
       ...shared,
       operations,

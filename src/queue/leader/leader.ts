@@ -5,7 +5,8 @@
 // 3. Raft commits the entry, and the node applies it to the replicated tables (`committed`).
 // 4. The Redis pipeline applies it to Redis, which reports the outcome (verdicts.ts).
 //
-// components.ts defines these four groups and shows what each component depends on.
+// components.ts defines these four groups and shows what each component depends on. The folders `changes` and
+// `attention` build on the leader, and outlast its term.
 import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 import { notLeaderError } from "../../contract/errors.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
@@ -69,8 +70,6 @@ export class QueueLeader {
   readonly #deferrable = new Map<number, number>();
   #stopSweeping: StopRepeating | undefined;
   #closed = false;
-  /** The mesh version at which the configured limits were last proposed. `workerWaitMs` waits for version 5. */
-  #configuredVersion: number | undefined;
 
   constructor(parts: LeaderParts) {
     this.#parts = withDefaults(parts);
@@ -140,8 +139,6 @@ export class QueueLeader {
     this.#supervisor.recoverer.committed(changes);
     this.#handlers.reserve.committed(changes);
     this.attempts.committed();
-    // The entry may have activated a mesh version that the configured limits need.
-    if (this.#configuredVersion !== undefined) this.#proposeConfiguredLimits();
     const deferralMs = this.#deferrable.get(index);
     this.#deferrable.delete(index);
     // The microtask delays the Redis write until the commit notices of this event loop iteration are sent.
@@ -274,13 +271,10 @@ export class QueueLeader {
     this.#scheduler.proposalTrigger.request();
   }
 
-  /** Proposes the queue limits of the configuration file, once for each mesh version. */
+  /** Proposes the queue limits of the configuration file. */
   #proposeConfiguredLimits(): void {
     const { queues, settings } = this.#parts;
-    const version = this.#parts.version();
-    if (version === this.#configuredVersion) return;
-    this.#configuredVersion = version;
-    for (const value of configuredChanges(queues, settings.queues ?? new Map(), version)) {
+    for (const value of configuredChanges(queues, settings.queues ?? new Map())) {
       // If this fails, the next leader proposes it again.
       this.command({ $case: "configureQueue", value }).catch(() => undefined);
     }

@@ -111,7 +111,7 @@ export class FamilyReader extends Keyspace {
   }
 
   /**
-   * The tasks that the failures of `roots` cancelled, transitively, including those that an older release
+   * The tasks that the failures of `roots` cancelled, transitively, including those that an earlier release
    * cancelled. The search passes through dependents that were already retried and are waiting again.
    *
    * @param above the sequence of the oldest root

@@ -62,7 +62,7 @@ export const KEY_KINDS = {
   /** See backlog-index.lua. */
   backlog: kind("backlog", "zset", INDEX, "pending tasks by lane, type, labels, concurrency key and sequence"),
   backlogApplied: kind("backlog:applied", "string", BOOKKEEPING, "the last log index that the backlog index reflects"),
-  backlogRebuild: kind("backlog:rebuild", "hash", BOOKKEEPING, "progress of rebuilding the backlog index after an upgrade"),
+  conversion: kind("backlog:rebuild", "hash", BOOKKEEPING, "progress of converting the data of an earlier release"),
   keyOrder: kind("key-order", "zset", INDEX, "unfinished tasks that have a concurrency key, by queue, key and sequence"),
   scheduled: kind("scheduled", "zset", INDEX, "tasks waiting for a start time or dependencies, by sequence"),
   due: kind("due", "zset", INDEX, "scheduled tasks by the time they may run, in milliseconds"),
@@ -94,7 +94,7 @@ export const KEY_KINDS = {
   failureDependents: kind("dependents:<id>:failure", "zset", INDEX, "dependents with over 100 dependencies that only its failure affects"),
   childrenOf: kind("children:<id>", "zset", INDEX, "children of a task, by sequence"),
   adopted: kind("adopted:<id>", "zset", TASK_PART, "tasks that stand for children of a task, by sequence"),
-  /** Older releases audit it. */
+  /** Only audits read it, and that of release 0.6 requires it. */
   held: kind("held", "zset", INDEX, "completed tasks that other tasks still need, by sequence"),
   /** "<parent> <its sequence>", by the sequence of its first held child. */
   releasing: kind("releasing", "zset", INDEX, "parents whose children are being released for retention"),

@@ -28,7 +28,7 @@ export interface OperationResponse {
   readonly task: Task | undefined;
   /** The task that holds the same unique key, if that prevented the change. */
   readonly uniqueKeyOwner: string | undefined;
-  /** Why its only task is unchanged. Entries from before mesh version 6 store no reason. */
+  /** Why its only task is unchanged. See the rule REJECTION_REASONS. */
   readonly rejection?: Rejection | undefined;
   /** How many rollbacks a cancellation has started, if any. */
   readonly rollbacks?: number | undefined;

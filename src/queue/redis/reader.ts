@@ -42,7 +42,7 @@ import { BulkSelector } from "./search/bulk-selector.js";
 import { type GroupPage, groupDeadLetters } from "./search/dead-letter-groups.js";
 import { TaskSearch } from "./search/task-search.js";
 import { pendingTask } from "./records/task-view.js";
-import { readSteps, type StoredSteps } from "./step-reader.js";
+import { readSteps, type StoredSteps } from "./steps/step-reader.js";
 
 /**
  * The search depth of each round: how many of the newest tasks with a key are checked for one in the right
@@ -192,13 +192,9 @@ export class TaskReader extends TaskSearch {
     return states.map((state) => pendingTask(decodeRunState(state)));
   }
 
-  /**
-   * Returns the next page of line names. If the backlog index is incomplete, builds part of it and returns
-   * "indexing".
-   */
-  async pendingLines(after: string, limit: number): Promise<readonly string[] | "indexing"> {
-    const names = await linesScript.call<Buffer[] | null>(this, [after, limit]);
-    return names?.map((name) => name.toString("utf8")) ?? "indexing";
+  /** The next page of line names. */
+  async pendingLines(after: string, limit: number): Promise<readonly string[]> {
+    return (await linesScript.call<Buffer[]>(this, [after, limit])).map(String);
   }
 
   /** The size of each line, and the earlier due time of its first and last task. */

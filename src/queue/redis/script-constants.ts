@@ -18,6 +18,7 @@ import {
 } from "../../gen/mesh/v1/task.js";
 import { OnChildFailure } from "../../gen/mesh/v1/transaction.js";
 import { VariableOutcome } from "../../gen/mesh/v1/variable.js";
+import { RULE } from "../old-formats/rules.js";
 import { MAX_TASKS_PER_ENTRY } from "../state/committed-entry.js";
 import { STATE_LAYOUT } from "../state/snapshot-format.js";
 import { ID_GROUP_LENGTH, MAX_KEYED_TASKS, NEVER_EXPIRES_MS } from "./keys.js";
@@ -57,6 +58,7 @@ const LIMIT = {
 export const SCRIPT_TABLES: Readonly<Record<string, Table>> = {
   ...layouts,
   LIMIT,
+  RULE,
   ATTEMPT_OUTCOME: AttemptOutcome,
   ON_CHILD_FAILURE: OnChildFailure,
   ON_DEPENDENCY_FAILURE: OnDependencyFailure,

@@ -5,7 +5,7 @@ import { RedisScript } from "./script.js";
 
 /** Per step and scan. A step blocks Redis for a few milliseconds. */
 const ITEMS_PER_STEP = 500;
-const START = ["0", "0", "0", "0"];
+const START = ["0", "0", "0"];
 
 const scrubScript = new RedisScript("scrub.lua");
 
@@ -41,13 +41,8 @@ export class RedisScrubber {
     }
   }
 
-  async #scan(from: readonly string[]): Promise<ScrubStep> {
-    // The last scan adopts the keys of an older release, and runs only while the first is finished.
-    const args = [
-      ITEMS_PER_STEP,
-      this.#finished[0] === true ? "" : (from[0] ?? "0"),
-      ...from.slice(1),
-    ];
+  async #scan([tasks = "0", ...others]: readonly string[]): Promise<ScrubStep> {
+    const args = [ITEMS_PER_STEP, this.#finished[0] === true ? "" : tasks, ...others];
     const [cursors, findings] = await scrubScript.call<[Buffer[], Buffer[]]>(this.#options, args);
     const damage = pairsOf(findings.map(String)).map(
       ([key, problem]) => `the key ${key} ${problem}`,

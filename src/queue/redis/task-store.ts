@@ -10,7 +10,6 @@ import {
 import { isEncrypted } from "../../security/encryption/cipher.js";
 import { decryptTask } from "../../security/encryption/decrypt.js";
 import { DecryptionError } from "../../security/encryption/keyring.js";
-import { RedisRefused } from "./errors.js";
 import { variableKey } from "./keys.js";
 import {
   decodeRunState,
@@ -135,7 +134,7 @@ export class TaskStore extends Keyspace {
   }
 
   /**
-   * Tasks for a list, without stack traces and large values. A value that an earlier release could store is kept.
+   * Tasks for a list, without stack traces and large values. A value of up to 1 MiB is kept.
    * @param maxDataBytes the limit for the data of a native task
    */
   async summaries(states: ReadonlyMap<string, RunState>, maxDataBytes: number): Promise<Task[]> {
@@ -169,10 +168,6 @@ export class TaskStore extends Keyspace {
     if (tasks.length === 0) return;
     const starts = await runPipeline(this.redis, (pipeline) => {
       for (const { id } of tasks) pipeline.getrange(this.keys.data(id), 0, ENVELOPE_START_BYTES);
-    }).catch((error: unknown) => {
-      // An ACL that was written for an older release may deny GETRANGE.
-      if (error instanceof RedisRefused) return [];
-      throw error;
     });
     for (const [i, task] of tasks.entries()) {
       const start = String(starts[i]);

@@ -54,7 +54,7 @@ export function definePut(request: PutScheduleRequest, context: PutContext): Put
   return { schedule, nextAtMs, originMs, keepsNext: keepsNext || undefined };
 }
 
-/** The requested schedule, with the current values of the fields that an older client cannot send. */
+/** The requested schedule, with the current values of the fields that it omits. */
 function mergeWithCurrent(
   request: PutScheduleRequest,
   { template, current, owner }: PutContext,

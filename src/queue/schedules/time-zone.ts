@@ -24,7 +24,7 @@ export function timeZone(name: string): TimeZone {
   return zone;
 }
 
-/** Whether `Intl` accepts the zone name directly, which an older release on the same runtime requires. */
+/** Whether `Intl` accepts the zone name directly. */
 export function isNativeZone(name: string): boolean {
   try {
     Intl.DateTimeFormat("en-US", { timeZone: name });

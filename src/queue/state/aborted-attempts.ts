@@ -3,7 +3,7 @@
 import { KEY_HOLD_MS, type QueueChange, type RunningTask } from "../../contract/worker-protocol.js";
 import type { Assignment, CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { QueueTable } from "./queue-table.js";
-import { VERSION_5 } from "../../contract/input/mesh-versions.js";
+import { RULE } from "../old-formats/rules.js";
 
 export interface AbortedAttempt {
   readonly running: RunningTask;
@@ -38,7 +38,7 @@ export class AbortedAttempts {
     changes: readonly QueueChange[],
     version: number,
   ): void {
-    if (version < VERSION_5) return;
+    if (version < RULE.REPLICATED_HOLDS) return;
     for (const change of changes) {
       if (change.kind !== "cancelled" && change.kind !== "overdue") continue;
       const { running, taskId } = change;

@@ -9,7 +9,7 @@
 //   Overdue          ends the running attempt if its deadline has passed.
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import type { AssignCommand, Assignment, Finish, Release } from "../../gen/mesh/v1/command.js";
-import { recordedLeaseMs } from "./migration.js";
+import { RULE } from "../old-formats/rules.js";
 
 interface Attempt {
   /** The fencing token: the index of the log entry that assigned the task. */
@@ -47,7 +47,7 @@ export function newAttempt(
   atMs: number,
   meshVersion: number,
 ): RunningTask {
-  const leaseMs = recordedLeaseMs(command, meshVersion);
+  const leaseMs = meshVersion >= RULE.RECORDED_LEASES ? command.leaseMs : undefined;
   return { nodeId: command.nodeId, fence: index, assignedAtMs: atMs, assignment, leaseMs };
 }
 

@@ -30,8 +30,8 @@ import { TokenTable } from "./token-table.js";
 import { TypeTable } from "./type-table.js";
 import { WorkerStatistics } from "./worker-stats.js";
 import { WorkerTable } from "./worker-table.js";
-import { outdatesSnapshots } from "./migration.js";
-import { VERSION_5 } from "../../contract/input/mesh-versions.js";
+import { outdatesSnapshots } from "../old-formats/snapshots.js";
+import { RULE } from "../old-formats/rules.js";
 
 /** Cache limit for the definitions that assignees and deduplication need. */
 const MAX_DEFINITION_BYTES = 24 * 1024 * 1024;
@@ -276,7 +276,7 @@ export class QueueMachine implements StateMachine {
     }
     const changes = this.table.apply(index, batch, this.version.active);
     this.aborted.apply(index, batch, changes, this.version.active);
-    if (this.version.active >= VERSION_5) this.scheduleRuns.apply(batch, changes);
+    if (this.version.active >= RULE.SCHEDULE_RUNS) this.scheduleRuns.apply(batch, changes);
     this.suspensions.apply(batch, changes, this.version.active);
     return changes;
   }

@@ -116,8 +116,6 @@ export function replicatedTables(tables: Tables): readonly ReplicatedTable[] {
       read: tableReader(SuspensionRecord, (decoded) => tables.suspensions.restore(decoded)),
     },
     {
-      // This table and the next two are empty before version 5. An empty table writes no frame, so older nodes
-      // never see its name.
       name: "aborted",
       isSetting: false,
       records: () => tables.aborted.toSnapshot().map((one) => AbortedRecord.encode(one).finish()),

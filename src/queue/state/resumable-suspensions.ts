@@ -6,7 +6,7 @@ import type { QueueChange, RunningTask } from "../../contract/worker-protocol.js
 import type { CommandBatch, Release } from "../../gen/mesh/v1/command.js";
 import type { SuspensionRecord } from "../../gen/mesh/v1/snapshot.js";
 import type { AssignmentTable } from "./assignment-table.js";
-import { savesSuspensions } from "./migration.js";
+import { RULE } from "../old-formats/rules.js";
 import { MARKER } from "./step-markers.js";
 
 /** If its worker is lost within this time of a suspension, the task is replayed. */
@@ -103,7 +103,7 @@ export class ResumableSuspensions {
     if (suspension?.events.includes(wakeEventOf(fence)) !== true) return;
     const record = { taskId, fence, atMs, workerId: running.nodeId, workerStartedAtMs };
     const hasBackoff = suspension.sleeps.some((name) => name.startsWith(MARKER.backoff));
-    const added = this.#add(record, savesSuspensions(version), hasBackoff);
+    const added = this.#add(record, version >= RULE.SAVED_SUSPENSIONS, hasBackoff);
     if (this.#wokenEarly.has(running)) this.#markWoken(added);
   }
 

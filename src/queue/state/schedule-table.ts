@@ -15,7 +15,7 @@ import {
   type UnresolvedOccurrence,
 } from "../../gen/mesh/v1/schedule.js";
 import { payloadText } from "../../wire/payload.js";
-import { lastTaskAtMsOf } from "./migration.js";
+import { lastTaskAtMsOf } from "../old-formats/snapshots.js";
 
 /** Beyond this limit, the leader rejects a new schedule, and applying it has no effect. */
 export const MAX_SCHEDULES = 10_000;

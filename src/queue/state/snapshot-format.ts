@@ -11,11 +11,11 @@ import type { CommittedEntry } from "./committed-entry.js";
 import { decodeBatch } from "./entry-codec.js";
 import { VersionTooNew } from "./mesh-version.js";
 import type { ReplicatedTable } from "./replicated-tables.js";
-import { OLDEST_STATE_LAYOUT } from "./migration.js";
+import { OLDEST_STATE_LAYOUT } from "../old-formats/snapshots.js";
 
 /** The format of the snapshots that nodes take. */
 export const SNAPSHOT_FORMAT = 1;
-/** The format of a snapshot that a recovery wrote, which ends with log entries. Older releases reject it. */
+/** The format of a snapshot that a recovery wrote, which ends with log entries. */
 export const RECOVERED_FORMAT = 2;
 
 /**

@@ -88,7 +88,7 @@ export function rolledBackChildrenOf(records: readonly StepName[]): ChildTest {
   return (child) => earlier.has(MARKER.invoked + child.id) || isUndone(child);
 }
 
-/** Whether a worker that predates undos would misread a task with this record. */
+/** Whether a worker without undos would misread a task with this record. */
 export function needsUndoSupport({ kind, name }: StepName): boolean {
   return (
     kind === StepKind.RUN && (name.startsWith(MARKER.rollback) || name.startsWith(MARKER.undone))

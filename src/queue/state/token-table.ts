@@ -1,5 +1,4 @@
 // The access tokens that the log has added or revoked, their ended sessions, and the gateways that follow them.
-// The table is empty before mesh version 7.
 import type { CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { EndedSession, Token, TokenChanges } from "../../gen/mesh/v1/token.js";
 

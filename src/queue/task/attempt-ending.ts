@@ -18,18 +18,15 @@ import {
   isPrefetched,
   UNSTARTED,
 } from "../../contract/worker-protocol.js";
-import { COUNTS_STALLS_LABEL, frameworkOf } from "../../contract/jobs.js";
+import { frameworkOf } from "../../contract/jobs.js";
 import { suspensionProblem } from "./step-rules.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
-import { VERSION_7 } from "../../contract/input/mesh-versions.js";
 
 /** The cause recorded when the leader releases tasks before the lease has expired. */
 export const PROCESS_EXITED = "the worker's process exited or closed all its connections";
 
 /** A BullMQ job may be allowed many stalls, so its delay doubles only after this many. */
 const STALLS_PER_DOUBLING = 20;
-/** A worker of release 0.3 counts only the stalls in a task's history, which has this many attempts. */
-const STALLS_IN_HISTORY = 20;
 
 /** This error starts no rollback, so that a retry continues the task once its deploy is reverted. */
 export const DIVERGED_ERROR = "ReplayDivergedError";
@@ -71,10 +68,6 @@ export interface EndingRules {
   readonly redisFullDelayMs?: (() => number) | undefined;
   /** In [0, 1). */
   readonly random: () => number;
-  /** Undefined if the attempt's worker has not attached to this leader. */
-  readonly workerLabels?: readonly string[] | undefined;
-  /** The active mesh version. Default: the latest. */
-  readonly version?: number | undefined;
 }
 
 export type Ending =
@@ -113,8 +106,7 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
     case "failure": {
       const { error, retryable, timedOut, retryAfterMs } = outcome.value;
       const { maxAttempts, backoff } = running.assignment;
-      const resets =
-        outcome.value.resetsAttempts === true && (rules.version ?? VERSION_7) >= VERSION_7;
+      const resets = outcome.value.resetsAttempts === true;
       const attempt = resets ? 1 : running.assignment.attempt;
       if (!retryable || attempt >= maxAttempts || backoff === undefined) {
         const skipsRollback = error?.name === DIVERGED_ERROR || undefined;
@@ -187,9 +179,7 @@ export function endingOfLoss(
   // BullMQ's next worker applies the application's `maxStalledCount` before it runs the job.
   const isBullmq = frameworkOf(running.assignment) === "bullmq";
   const count = losses + lapses;
-  const isCounted =
-    count <= STALLS_IN_HISTORY || (rules.workerLabels?.includes(COUNTS_STALLS_LABEL) ?? true);
-  if ((isBullmq && isCounted) || (losses < maxLosses && lapses < maxLapses)) {
+  if (isBullmq || (losses < maxLosses && lapses < maxLapses)) {
     const reason = loss === "gone" ? AttemptOutcome.LOST : AttemptOutcome.LAPSED;
     const step = isBullmq ? 1 + Math.ceil((count - 1) / STALLS_PER_DOUBLING) : count;
     const delayMs = lossDelayMs(step, rules.losses);

@@ -10,7 +10,6 @@ import {
 } from "../../contract/input/define-task.js";
 import { isName, isUlid, NAME_RULE } from "../../contract/input/identifiers.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
-import { notUpgraded, VERSION_7, VERSION_8 } from "../../contract/input/mesh-versions.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
 import {
   NUMBERED_PREFIX_LENGTH,
@@ -18,7 +17,7 @@ import {
 } from "../../contract/input/transaction-limits.js";
 import {
   MAX_JOB_DATA_BYTES,
-  maxValueBytesAt,
+  MAX_VALUE_BYTES,
   tooLargeRule,
 } from "../../contract/input/value-limits.js";
 import { checkText, VARIABLE_LIMITS } from "../../contract/input/variable-rules.js";
@@ -44,7 +43,6 @@ const NUMBER_PADDING = "0000000000";
 
 export interface TransactionContext {
   readonly nowMs: number;
-  readonly version: number;
   readonly defaults: SubmissionDefaults;
   /** The queues that the caller may access. Undefined for all. */
   readonly within: readonly string[] | undefined;
@@ -277,7 +275,7 @@ class Definer {
       `needs an externalId, must be one of the task's labels, and ${NAME_RULE}`,
     );
 
-    const { nowMs, version, defaults, completeTask } = this.#context;
+    const { nowMs, defaults, completeTask } = this.#context;
     const id = numbered ? request.id + NUMBER_PADDING : request.id || ulid(nowMs);
     if (!isUlid(id)) throw invalidId("submit.request", numbered);
     const queue = this.#queueOf(request.queue);
@@ -287,8 +285,7 @@ class Definer {
     // Nodes may have cached a deleted task with this ID. They do not look up a listed or edited task by its ID.
     const marked = isListed || request.id === "" ? defined : { ...defined, edited: true };
     const value = completeTask(marked, request.acceptsUnknownType === true);
-    const supportedList = version >= VERSION_8 ? list : undefined;
-    return { ...submit, task: { $case: "definition", value }, list: supportedList };
+    return { ...submit, task: { $case: "definition", value } };
   }
 
   #defineEdit(edit: EditChange): EditChange {
@@ -338,7 +335,6 @@ class Definer {
   }
 
   #checkFinished({ atMs, outcome }: Finished, field: string): void {
-    if (this.#context.version < VERSION_7) throw notUpgraded(field, VERSION_7);
     if (outcome === undefined) throw missing(`${field}.outcome`);
     requireThat(atMs > 0, `${field}.atMs`, "must be positive");
     if (outcome.$case === "dead") this.#checkText(`${field}.dead`, outcome.value);
@@ -346,16 +342,15 @@ class Definer {
   }
 
   #checkResult(field: string, json: string): void {
-    const [bytes, maxBytes] = [Buffer.byteLength(json), maxValueBytesAt(this.#context.version)];
-    if (bytes > maxBytes) requireThat(false, field, tooLargeRule(bytes, maxBytes));
-    this.#checkText(field, json, maxBytes);
+    const bytes = Buffer.byteLength(json);
+    if (bytes > MAX_VALUE_BYTES) requireThat(false, field, tooLargeRule(bytes, MAX_VALUE_BYTES));
+    this.#checkText(field, json, MAX_VALUE_BYTES);
     requireThat(jsonFaultOf(json) === undefined, field, "must be valid JSON text");
   }
 
   /** A variable may hold the data of a job, so an operator's limit on data applies, but not below the usual one. */
   get #maxVariableBytes(): number {
-    const { version, defaults } = this.#context;
-    const dataBytes = version >= VERSION_8 ? maxLargeDataBytesOf(defaults) : 0;
+    const dataBytes = maxLargeDataBytesOf(this.#context.defaults);
     return Math.max(VARIABLE_LIMITS.valueBytes, Math.min(dataBytes, MAX_JOB_DATA_BYTES));
   }
 

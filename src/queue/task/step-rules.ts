@@ -9,7 +9,7 @@ import {
 import { isPlain } from "../../contract/input/text-rule.js";
 import { StepKind, type StepWrite, type Suspension } from "../../gen/mesh/v1/steps.js";
 import { MARKER } from "../state/step-markers.js";
-import { maxValueBytesAt, tooLargeRule } from "../../contract/input/value-limits.js";
+import { MAX_VALUE_BYTES, tooLargeRule } from "../../contract/input/value-limits.js";
 
 const NAME_RULE = `must have 1 to ${STEP_LIMITS.nameLength} characters and no control characters`;
 const UNDOABLE_RULE = `must start with "${MARKER.undoable}" if kind is UNDOABLE`;
@@ -18,7 +18,7 @@ const DURATION_RULE = `must be at most ${SUBMISSION_LIMITS.aheadMs} ms (ten year
 const WAKE_EVENT = new RegExp(`^${RESERVED_STEP_PREFIX}wake:\\d+$`);
 
 /** @throws QueueError "invalid_field" */
-export function checkStep({ kind, name, value, durationMs }: StepWrite, version: number): void {
+export function checkStep({ kind, name, value, durationMs }: StepWrite): void {
   const isWait = kind === StepKind.SLEEP || kind === StepKind.EVENT;
   const isUndoable = kind === StepKind.UNDOABLE;
   requireThat(
@@ -35,11 +35,11 @@ export function checkStep({ kind, name, value, durationMs }: StepWrite, version:
   );
   requireThat((durationMs ?? 0) <= SUBMISSION_LIMITS.aheadMs, "durationMs", DURATION_RULE);
   checkName(name);
-  checkValue(name, value, maxValueBytesAt(version));
+  checkValue(name, value);
 }
 
 /** @throws QueueError "invalid_field" */
-export function checkEvent(name: string, value: string, version: number): void {
+export function checkEvent(name: string, value: string): void {
   checkName(name);
   const isStepResult = name.startsWith(MARKER.late);
   const [bytes, maxBytes] = [Buffer.byteLength(value), STEP_LIMITS.eventValueBytes];
@@ -49,17 +49,17 @@ export function checkEvent(name: string, value: string, version: number): void {
       `has ${bytes} bytes, but the limit is ${maxBytes}: store it elsewhere and pass a reference`,
     );
   }
-  checkValue(name, value, maxValueBytesAt(version));
+  checkValue(name, value);
 }
 
 function checkName(name: string): void {
   requireThat(isStepName(name), "name", NAME_RULE);
 }
 
-function checkValue(name: string, value: string, maxBytes: number): void {
+function checkValue(name: string, value: string): void {
   if (value === "") return;
   const bytes = Buffer.byteLength(value);
-  if (bytes > maxBytes) throw invalidValue(name, tooLargeRule(bytes, maxBytes));
+  if (bytes > MAX_VALUE_BYTES) throw invalidValue(name, tooLargeRule(bytes, MAX_VALUE_BYTES));
   const fault = jsonFaultOf(value);
   if (fault === undefined) return;
   const path = fault.path.length > 0 ? `at ${fault.path.join(".")} ` : "";

@@ -16,8 +16,8 @@ const OVERHEAD_BYTES = { task: 1_024, value: 256 };
 export const MAX_UNMEASURED_BYTES = 300_000;
 /** A Redis that evicts tasks is full early. Its reserve ends at a share of the usable memory. */
 const EVICTING = { usableShare: 0.85, maxShare: 1.1 };
-/** SDKs up to release 0.4 name no attempt. Their larger values are rejected above this share of maxmemory. */
-const UNNAMED = { smallBytes: 512, maxShare: 1.1 };
+/** A larger value is rejected unless its write names a running attempt. */
+const SMALL_VALUE_BYTES = 512;
 
 export interface Write {
   readonly writer: Writer | undefined;
@@ -110,7 +110,7 @@ export class AdmissionChecker {
     if (attempt === undefined) {
       const isResult =
         tasks === 0 && values.every(({ key }) => key?.startsWith("celery-task-meta-"));
-      return isResult ? "a result from release 0.4" : undefined;
+      return isResult ? "a Celery result without an attempt" : undefined;
     }
     if (!this.#mayBeExhausted(this.#reading)) return "a write within the reserve";
     const isAllowed = tasks === 0 && (this.#offered.byAttempt.get(attempt) ?? 0) <= ALLOWANCE_BYTES;
@@ -121,16 +121,13 @@ export class AdmissionChecker {
     const { tasks, values, writer } = write;
     if (this.#reading === undefined || !this.#isFull || tasks + values.length === 0)
       return undefined;
-    const { usedBytes, maxBytes } = this.#reading;
     if (attempt === undefined) {
       if (tasks > 0)
         return writer ? "a task from an attempt that is not running" : "a producer's task";
       const isLarge = values.some(
-        ({ key, bytes }) => key?.startsWith("celery-") === false && bytes > UNNAMED.smallBytes,
+        ({ key, bytes }) => key?.startsWith("celery-") === false && bytes > SMALL_VALUE_BYTES,
       );
-      return isLarge && usedBytes >= UNNAMED.maxShare * maxBytes
-        ? "a producer's large value"
-        : undefined;
+      return isLarge ? "a producer's large value" : undefined;
     }
     if (!this.#isExhausted(this.#reading)) return undefined;
     if (tasks > 0) return "a task past the reserve";

@@ -221,7 +221,6 @@ export class Mesh {
     const { time } = this.#options;
     const keyspace = { redis: this.reads.client, keys: KEYS };
     const reader = new TaskReader(keyspace);
-    const version = (): number => machine.version.active;
     const requireLeader = (): QueueLeader => {
       if (this.leader !== leader) throw notLeaderError();
       return leader;
@@ -232,7 +231,6 @@ export class Mesh {
       leadership: { requireLeader },
       redis: { reader, operations: new OperationReader(keyspace), appliedWatch },
       machine,
-      version,
     };
     const readIndex = async (): Promise<number> => {
       await time.sleep(1);
@@ -246,7 +244,7 @@ export class Mesh {
     } as unknown as TaskReadsOptions);
     const tasks = leaderTaskOperations(node as unknown as NodeContext, reads, () => undefined);
     const variables = variableHandlers({
-      ...{ leadership: node.leadership, reader, version, now: time.now },
+      ...{ leadership: node.leadership, reader, now: time.now },
       variables: new VariableReader(keyspace),
       queries: new QueryReader(keyspace),
       waitForAcknowledged: async () => {

@@ -83,7 +83,7 @@ test("the fixed runs cover every command, transaction change, action and fault",
       "a write that needs no memory",
       "a write within the reserve",
       "a value within its attempt's allowance",
-      "a result from release 0.4",
+      "a Celery result without an attempt",
       "a task is handed back",
     ].map((decision) => `full Redis: ${decision}`),
   ];

@@ -6,7 +6,7 @@ import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest"
 import { type Command, CommandBatch } from "../../../src/gen/mesh/v1/command.js";
 import type { FollowTokensRequest, RevokeTokenRequest } from "../../../src/gen/mesh/v1/token.js";
 import { replicateTokens } from "../../../src/node/assembly/node-tokens.js";
-import type { LeaderTokens } from "../../../src/node/leadership/leader-tokens.js";
+import type { LeaderTokens } from "../../../src/node/leadership/tokens/leader-tokens.js";
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
 import {
   encodeFrame,

@@ -7,7 +7,7 @@ import { QueueError } from "../../../src/contract/errors.js";
 import { type Command, CommandBatch } from "../../../src/gen/mesh/v1/command.js";
 import type { TokenChanges } from "../../../src/gen/mesh/v1/token.js";
 import { replicateTokens } from "../../../src/node/assembly/node-tokens.js";
-import type { LeaderTokens } from "../../../src/node/leadership/leader-tokens.js";
+import type { LeaderTokens } from "../../../src/node/leadership/tokens/leader-tokens.js";
 import { keepCurrentTokens } from "../../../src/node/recovery/restored-tokens.js";
 import { QueueMachine } from "../../../src/queue/state/queue-machine.js";
 import { logIndex, term } from "../../../src/raft/index.js";

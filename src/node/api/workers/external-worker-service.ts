@@ -2,6 +2,7 @@
 // the leader.
 import type { Metadata, ServerDuplexStream } from "@grpc/grpc-js";
 import { QueueError, requireThat } from "../../../contract/errors.js";
+import { isRetiredRelease } from "../../../contract/input/mesh-versions.js";
 import {
   isWorkerName,
   isWorkerSession,
@@ -151,6 +152,7 @@ function serveWorker(
       if (kind === undefined || kind.$case === "batch" || kind.$case === "close") return;
       if (kind.$case === "hello") {
         checkWorkerHello(kind.value);
+        requireSupportedSdk(kind.value, call.metadata);
         lastHello = { ...kind.value, held: [] };
         kind.value = withinScope(kind.value);
       }
@@ -258,6 +260,14 @@ function checkWorkerHello(hello: ExternalWorkerHello): void {
     "hello.long_lease_ms",
     `must be ${minMs} to ${maxMs}, or 0 for the default`,
   );
+}
+
+/** The SDKs send their release as the version. A worker in another language may send any. */
+function requireSupportedSdk({ version }: ExternalWorkerHello, metadata: Metadata): void {
+  const isSdk = /^(grpc-node|grpc-python|$)/.test(metadata.get("user-agent").join());
+  if (!isSdk || !isRetiredRelease(version)) return;
+  const message = `this worker uses taskmesh ${version}, but the mesh needs 0.6.0 or later: upgrade the SDK`;
+  throw new QueueError("invalid_field", message, { field: "hello.version" });
 }
 
 function checkDefaults(defaults: TypeDefaults): void {

@@ -58,8 +58,6 @@ export interface WorkerSessions {
 export interface WorkerAttachOptions {
   readonly leadership: LeadershipView;
   readonly sessions: WorkerSessions;
-  /** Until it is reached, a rejected worker still reports its version. Default: it is reached. */
-  readonly minimumVersion?: { readonly isReached: boolean; record(hello: WorkerHello): void };
   readonly log: TransportLogger;
   /** Default 32 MiB. */
   readonly maxMessageBytes?: number;
@@ -105,13 +103,13 @@ function serveAttach(
   call: ServerDuplexStream<AttachRequest, AttachResponse>,
   options: WorkerAttachOptions,
 ): void {
-  const { leadership, minimumVersion, log } = options;
+  const { leadership, log } = options;
   const stream = new BidiStream(call, log);
   const closeUnlessLeader = (): void => {
     if (leadership.leadership().kind !== "self")
       stream.reject(new QueueError("not_leader", "this node is not the leader"));
   };
-  if (minimumVersion?.isReached !== false) closeUnlessLeader();
+  closeUnlessLeader();
   if (stream.isClosed) return;
   serveChannels(stream, {
     peerLabel: "a worker's",
@@ -126,7 +124,7 @@ function serveAttach(
 function serveSession(
   stream: WorkerChannel<AttachResponse>,
   metadata: Metadata,
-  { leadership, sessions, minimumVersion }: WorkerAttachOptions,
+  { leadership, sessions }: WorkerAttachOptions,
 ): StreamListener<AttachRequest> {
   const close = (reason: string): void => stream.reject(new QueueError("not_leader", reason));
   let session: WorkerSession | undefined;
@@ -137,7 +135,6 @@ function serveSession(
     const { nodeId, attachedBy } = hello;
     // An external worker is represented by the node that relays it.
     requireCertifiedName(metadata, isExternalWorker(nodeId) ? attachedBy : nodeId);
-    if (minimumVersion?.isReached === false) minimumVersion.record(hello);
     if (leadership.leadership().kind !== "self") throw notLeaderError();
     const newSession = { nodeId, hello, sendLease, close };
     sessions.attached(newSession);

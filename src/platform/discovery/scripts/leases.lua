@@ -1,8 +1,7 @@
 -- Values that expire unless they are renewed. This file is prepended to every script of the registry.
 --
--- A value is stored twice. Older releases read its key, which has a TTL. A full Redis with a volatile-*
+-- A value is stored twice. Its key has a TTL, so that redis-cli shows only live nodes. A full Redis with a volatile-*
 -- policy evicts that key, so there is also a copy without a TTL, whose deadline is in a sorted set.
--- The key takes precedence, because an older release may have written it since.
 --
 -- The last ARGV is the prefix of the registry's keys; keys.ts builds the same names.
 --- @defines allow_oom, delete_leased, get_leased, live_nodes, now_ms, set_deadline, set_leased
@@ -57,7 +56,6 @@ local function live_nodes()
     delete_copy(name)
   end
   local candidates = redis.call("SMEMBERS", INDEX)
-  -- Older releases remove an ID from the index when its key is evicted.
   for _, name in ipairs(redis.call("ZRANGE", DEADLINES, 0, -1)) do
     candidates[#candidates + 1] = string.match(name, "^node:(.*)$")
   end

@@ -135,7 +135,6 @@ export class Backlog {
       reader.pendingLines(listing.after, this.#readLimit),
     );
     this.#isLoaded = true;
-    if (names === "indexing") return READ_BUDGET;
     for (const name of names) {
       listing.after = name;
       if (!pending.addListedLine(name)) listing.skipped += 1;

@@ -4,6 +4,7 @@ import type { DefinitionCache } from "../../state/definition-cache.js";
 import { mayMatchExisting } from "../../state/definition-rules.js";
 import type { PendingSet } from "../../pending/pending-set.js";
 import type { ApplyOutcome } from "../../redis/apply/apply-outcome.js";
+import { IndexWaiters } from "../../redis/apply/index-waiters.js";
 import { RedisUnavailable } from "../../redis/errors.js";
 import { OccurrenceResolver } from "./occurrence-resolver.js";
 import { taskSequence } from "../../state/committed-entry.js";
@@ -27,11 +28,6 @@ import type { Verdicts } from "./verdicts.js";
 
 /** How long to wait for Redis to apply a committed entry. */
 const APPLY_TIMEOUT_MS = 2_000;
-
-interface Waiter {
-  readonly index: number;
-  readonly settle: (isReached: boolean) => void;
-}
 
 export interface RedisProgressParts {
   /** The term's first entry. Redis is not trusted until it has applied it. */
@@ -70,11 +66,9 @@ export class RedisProgress implements RedisSyncEvents {
    * tasks as pending that were already assigned.
    */
   #trustedAfterIndex: number;
-  /** The last known applied index of Redis. */
-  #redisIndex = 0;
   #state: SyncState = { kind: "in-sync" };
   /** Bounded by the submissions in flight. */
-  readonly #waiters = new Set<Waiter>();
+  readonly #waiters = new IndexWaiters();
   #closed = false;
   #caughtUp: Promise<void> | undefined;
   /** Resolves `caughtUp` for the rest of the term. */
@@ -105,24 +99,15 @@ export class RedisProgress implements RedisSyncEvents {
   readableIndex(): number {
     if (this.#state.kind !== "in-sync") throw new RedisUnavailable(this.#state.reason);
     if (!this.#parts.backlog.isLoaded) throw new RedisUnavailable("it is catching up");
-    return this.#redisIndex;
+    return this.#waiters.appliedIndex;
   }
 
   /** Resolves with true once Redis has applied the log up to `index`, or false after two seconds plus slack. */
   reached(index: number): Promise<boolean> {
-    if (this.#redisIndex >= index || this.#closed) return Promise.resolve(!this.#closed);
+    if (this.#closed) return Promise.resolve(false);
     const { onAwaited, slackMs } = this.#parts;
-    onAwaited?.();
-    return new Promise((resolve) => {
-      const settle = (isReached: boolean): void => {
-        clearTimeout(timer);
-        this.#waiters.delete(waiter);
-        resolve(isReached);
-      };
-      const timer = setTimeout(() => settle(false), APPLY_TIMEOUT_MS + (slackMs?.() ?? 0));
-      const waiter = { index, settle };
-      this.#waiters.add(waiter);
-    });
+    if (this.#waiters.appliedIndex < index) onAwaited?.();
+    return this.#waiters.waitFor(index, APPLY_TIMEOUT_MS + (slackMs?.() ?? 0));
   }
 
   /** Resolves when Redis is first read in this term or is found to be unavailable, or after two seconds. */
@@ -140,7 +125,7 @@ export class RedisProgress implements RedisSyncEvents {
   close(): void {
     this.#closed = true;
     this.#finishCatchUp();
-    for (const { settle } of this.#waiters) settle(false);
+    this.#waiters.close();
   }
 
   onState(state: SyncState): void {
@@ -159,8 +144,7 @@ export class RedisProgress implements RedisSyncEvents {
   async onProgress(redisIndex: number, outcomes: readonly ApplyOutcome[]): Promise<boolean> {
     const { log, speculativeState, pending, proposalTrigger } = this.#parts;
     const { retention, deadlines, dependencies } = this.#parts;
-    this.#redisIndex = redisIndex;
-    for (const { index, settle } of this.#waiters) if (index <= redisIndex) settle(true);
+    this.#waiters.update(redisIndex);
     log.redisReached(redisIndex);
     this.#parts.onApplied?.();
     this.#parts.memory.entriesApplied();

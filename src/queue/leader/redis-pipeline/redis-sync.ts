@@ -48,9 +48,11 @@ export interface CommittedLog extends SizedLog {
 }
 
 export interface Applier {
-  readonly scrubber?: Pick<RedisScrubber, "step">;
+  readonly scrubber?: Pick<RedisScrubber, "step"> | undefined;
   /** Negative if Redis is partially updated and must be restored. */
   appliedIndex(): Promise<number>;
+  /** Returns whether Redis had the format of an earlier release. */
+  readonly convert?: ((beforeStep: () => void) => Promise<boolean>) | undefined;
   /** Checks permissions. Rejects with RedisRefused if Redis denies a command that a script needs. */
   checkPermissions(): Promise<void>;
   apply(entries: readonly CommittedEntry[]): Promise<readonly ApplyOutcome[]>;
@@ -187,6 +189,7 @@ export class RedisSync {
     if (next < this.#log.firstIndex()) return this.#restore(found);
     // A snapshot writes each task once, and the entries that it covers may do so many times.
     if (found === 0 && this.#newestSnapshot().index > 0) return this.#restore(found);
+    if (this.#redisIndex === undefined && (await this.#convert())) return;
     const isScrubDue = this.#replay === undefined && performance.now() >= this.#nextScrubMs;
     if (isScrubDue && this.#applier.scrubber !== undefined)
       return this.#scrub(this.#applier.scrubber, found);
@@ -215,6 +218,13 @@ export class RedisSync {
     this.#hadData = true;
     if (!this.#isSuspect) this.#detector.recordApplied(lastIndex);
     await this.#reportProgress("written", outcomes);
+  }
+
+  #convert(): Promise<boolean> | undefined {
+    return this.#applier.convert?.(() => {
+      this.#stopping.signal.throwIfAborted();
+      this.#setState({ kind: "waiting", reason: "converting the data of an earlier release" });
+    });
   }
 
   /** Only a clean pass resets the backoff, because a Redis that evicts keys is damaged again by every rebuild. */

@@ -1,5 +1,4 @@
 // Asks Redis whether the keys of a call's new tasks are free, if that can save a log entry. See keyed-additions.ts.
-import { VERSION_7 } from "../../../contract/input/mesh-versions.js";
 import type { LoggedTransaction } from "../../../gen/mesh/v1/command.js";
 import type { PendingSet } from "../../pending/pending-set.js";
 import type { TaskReader } from "../../redis/reader.js";
@@ -14,15 +13,13 @@ export interface KeyProberParts {
   readonly reader: Partial<Pick<TaskReader, "probeKeys">>;
   readonly pending: Pick<PendingSet, "isDrained">;
   readonly now: () => number;
-  readonly version: () => number;
 }
 
 /** Resolves with an item for each transaction, and never rejects. Undefined if there is nothing to probe. */
 export function probeKeys(
-  { reader, pending, now, version }: KeyProberParts,
+  { reader, pending, now }: KeyProberParts,
   transactions: readonly LoggedTransaction[],
 ): Promise<(KeyedAddition | undefined)[]> | undefined {
-  if (version() < VERSION_7) return undefined;
   const nowMs = now();
   const candidates = transactions.map((transaction) => {
     const addition = keyedAdditionOf(transaction, nowMs);

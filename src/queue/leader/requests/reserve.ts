@@ -50,7 +50,7 @@ export interface Write {
 
 export interface ReserveParts {
   readonly memory: Pick<MemoryMonitor, "fullReason" | "latest" | "usedBytes" | "usedShare">;
-  readonly table: Pick<AssignmentTable, "get" | "size">;
+  readonly table: Pick<AssignmentTable, "get">;
   readonly monotonicMs: () => number;
 }
 
@@ -165,7 +165,7 @@ export class Reserve {
     else if (this.#period?.maxBytes !== latest.maxBytes) {
       this.#period = {
         maxBytes: latest.maxBytes,
-        unnamedWrites: new UnnamedWrites(this.#parts),
+        unnamedWrites: new UnnamedWrites(this.#parts.table),
         allowances: new WeakMap(),
         reserveUsedBytes: 0,
       };

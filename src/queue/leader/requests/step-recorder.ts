@@ -3,12 +3,6 @@
 // the limits itself and acknowledges at the commit.
 import { attemptFinishedError, QueueError, taskNotFound } from "../../../contract/errors.js";
 import {
-  notUpgraded,
-  VERSION_6,
-  VERSION_7,
-  VERSION_8,
-} from "../../../contract/input/mesh-versions.js";
-import {
   ITEM_CREDIT_BYTES,
   RESERVED_STEP_PREFIX,
   STEP_LIMITS,
@@ -62,14 +56,8 @@ const BUDGETS: Record<"user" | "reserved", Budget> = {
     eventBytes: STEP_LIMITS.reservedEventBytes,
   },
 };
-const BUDGETS_BEFORE_VERSION_8 = {
-  user: { ...BUDGETS.user, stepBytes: 8 * 1_048_576 },
-  reserved: { ...BUDGETS.reserved, eventBytes: 8 * 1_048_576 },
-};
-const EVENT_BUDGET_BEFORE_VERSION_6 = { events: 1_000, eventBytes: 4 * 1_048_576 };
 
 export interface StepRecorderParts extends Pick<LeaderParts, "table" | "onStep" | "startIndex"> {
-  readonly version: () => number;
   readonly flowControl: Pick<FlowController, "enqueue">;
   readonly committedLog: Pick<LeaderParts["committedLog"], "appliedIndex">;
   readonly proposer: Pick<EntryProposer, "recordSteps">;
@@ -147,12 +135,8 @@ export class StepRecorder {
     eventId,
     writer,
   }: SendEventRequest): Promise<SendEventResponse> {
-    checkEvent(name, value, this.#parts.version());
-    const hasVersion6 = this.#parts.version() >= VERSION_6;
-    if (eventId !== undefined) {
-      checkEventId(name, eventId);
-      if (!hasVersion6) throw notUpgraded("eventId", VERSION_6);
-    }
+    checkEvent(name, value);
+    if (eventId !== undefined) checkEventId(name, eventId);
     if (id.length > TASK_ID_LENGTH) throw taskNotFound(`${id.slice(0, TASK_ID_LENGTH)}…`);
     this.#requireReady();
     this.#parts.admission.admitWrite();
@@ -165,12 +149,9 @@ export class StepRecorder {
       });
     const event = {
       ...this.#eventOf(id, name, value),
-      eventId: hasVersion6 && isQueueable(name) ? (eventId ?? "") : undefined,
+      eventId: isQueueable(name) ? (eventId ?? "") : undefined,
     };
-    const { events, eventBytes } =
-      hasVersion6 || event.reserved === true
-        ? this.#limitsOf(event)
-        : EVENT_BUDGET_BEFORE_VERSION_6;
+    const { events, eventBytes } = BUDGETS[budgetOf(event)];
     const release = await this.#parts.flowControl.enqueue({}, [creditBytesOf([event])])[0];
     const verdictOf = await this.#commit([event]).finally(release);
     switch (verdictOf(event)) {
@@ -232,10 +213,8 @@ export class StepRecorder {
     ) {
       return attemptFinishedError(step.taskId.slice(0, TASK_ID_LENGTH), step.fence);
     }
-    if (step.kind === StepKind.UNDOABLE && this.#parts.version() < VERSION_7)
-      return notUpgraded("undo", VERSION_7);
     try {
-      checkStep(step, this.#parts.version());
+      checkStep(step);
       return undefined;
     } catch (error) {
       if (error instanceof QueueError) return error;
@@ -284,31 +263,26 @@ export class StepRecorder {
       Buffer.byteLength(name) +
       ENCRYPTION_GROWTH * Buffer.byteLength(value) +
       ENCRYPTION_HEADER_BYTES;
-    const { steps, stepBytes } = this.#limitsOf(step);
+    const { steps, stepBytes } = BUDGETS[budget];
     return usage.steps <= steps && usage.bytes <= stepBytes;
-  }
-
-  #limitsOf(step: StepWrite): Budget {
-    const budgets = this.#parts.version() >= VERSION_8 ? BUDGETS : BUDGETS_BEFORE_VERSION_8;
-    return budgets[budgetOf(step)];
   }
 
   #rejectionAfterCommit(step: StepWrite, verdict: StepVerdict): QueueError | undefined {
     if (verdict === "stored") this.#parts.onStep?.(step);
     if (verdict === "stored" || verdict === "repeated") return undefined;
     if (verdict !== "over-limit") return attemptFinishedError(step.taskId, step.fence);
-    const { steps, stepBytes } = this.#limitsOf(step);
+    const { steps, stepBytes } = BUDGETS[budgetOf(step)];
     const limit = `${steps} ${step.reserved === true ? "internal " : ""}steps and ${stepBytes} bytes of results`;
     return overLimitError(step.name, `${limit}: move work into child tasks, or return less`);
   }
 }
 
-/** The kind UNDOABLE exists so that an older node rejects it. Redis recognizes the marker by its name. */
+/** Redis recognizes the marker of an undo by its name. */
 function withStoredKind(step: StepWrite): StepWrite {
   return step.kind === StepKind.UNDOABLE ? { ...step, kind: StepKind.RUN } : step;
 }
 
-/** Replaces the fields that only the leader may set. The budget is recorded in the log, so that older entries keep their meaning. */
+/** Replaces the fields that only the leader may set. */
 function withBudget(step: StepWrite): StepWrite {
   const reserved = step.name.startsWith(RESERVED_STEP_PREFIX) || undefined;
   return step.reserved === reserved && step.eventId === undefined

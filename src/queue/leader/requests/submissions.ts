@@ -55,7 +55,7 @@ import {
   type SubmissionResponsesParts,
 } from "./submission-responses.js";
 import type { Verdicts } from "../redis-pipeline/verdicts.js";
-import { requireVersion5, VERSION_5, VERSION_9 } from "../../../contract/input/mesh-versions.js";
+import { VERSION_9 } from "../../../contract/input/mesh-versions.js";
 import { isRollback } from "../../state/assignment-rules.js";
 
 export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesParts {
@@ -191,10 +191,8 @@ export class Submissions {
     request: SubmitTasksRequest,
     timeoutMs?: number,
   ): Promise<SubmitTaskResult[]> {
-    const { flowControl, types, version, now } = this.#parts;
+    const { flowControl, types, now } = this.#parts;
     const { items, sender } = request;
-    // An older node would drop the field when it forwards a batch.
-    requireVersion5(version(), "atomic");
     checkAtomicSize(items);
     this.#parts.reserve?.admit(writeOf(items));
     await types.waitForWorkers(items);
@@ -382,7 +380,6 @@ export class Submissions {
   #deduplicate(items: readonly Item[], lookup: LookupResult, call: Call): Item[] {
     const deduplicator = this.#deduplicator;
     const { results, acceptedIds } = call;
-    const recordsKeys = this.#parts.version() >= VERSION_5;
     return items.filter((item) => {
       const { definition } = item;
       item.existing = deduplicator.find(definition, lookup);
@@ -392,7 +389,7 @@ export class Submissions {
             this.#lookupRejectionOf(item, lookup, call) ??
             this.#memoryRejectionOf(item, call))
           : undefined;
-      if (item.existing?.isKeyHolder === true && definition.idempotencyKey !== "" && recordsKeys) {
+      if (item.existing?.isKeyHolder === true && definition.idempotencyKey !== "") {
         item.definition = keyRecordOf(definition, item.existing.id);
         item.existing = undefined;
       }

@@ -42,7 +42,7 @@ import type { SpeculativeState } from "../scheduler/speculative-state.js";
 import { holdMsOf, type TransactionCall } from "../scheduler/transaction-queue.js";
 import type { VariableQuota } from "./variable-quota.js";
 import type { Verdicts } from "../redis-pipeline/verdicts.js";
-import { requireVersion5, VERSION_7, VERSION_9 } from "../../../contract/input/mesh-versions.js";
+import { VERSION_9 } from "../../../contract/input/mesh-versions.js";
 
 const RETRY = { retryAfterMs: 100 };
 /** How long a call waits for the one before it, which may never arrive. */
@@ -55,6 +55,7 @@ const REJECTED: LoggedTransaction = { queue: "", conditions: [], ending: undefin
 
 export interface TransactionsParts
   extends KeyProberParts, Pick<AdditionTurnsParts, "monotonicMs" | "slackMs"> {
+  readonly version: () => number;
   readonly admission: Pick<Admission, "admitWrite">;
   readonly flowControl: Pick<FlowController, "enqueue">;
   readonly proposer: Pick<EntryProposer, "transact">;
@@ -103,7 +104,7 @@ export class Transactions {
     const { proposer, verdicts, version, keyring = EMPTY_KEYRING } = this.#parts;
     const { sequence, settledThrough } = request;
     this.#checkCall(request);
-    const sessionId = storedSessionOf(request, version());
+    const sessionId = storedSessionOf(request);
     const callIds = sessionId !== "" && version() >= VERSION_9 ? request.callIds : undefined;
     const footprint = new Footprint();
     const defined = this.#defineAll(request, footprint);
@@ -224,8 +225,7 @@ export class Transactions {
   }
 
   #checkCall({ session, secretSession, sequence, settledThrough, callIds }: TransactRequest): void {
-    const { version, progress, admission } = this.#parts;
-    requireVersion5(version(), "transact");
+    const { progress, admission } = this.#parts;
     if (session !== "") {
       requireThat(isOperationId(session), "session", OPERATION_ID_RULE);
       requireThat(
@@ -258,7 +258,6 @@ export class Transactions {
     const { now, defaults, quota, reserve } = this.#parts;
     const context: TransactionContext = {
       nowMs: now(),
-      version: this.#parts.version(),
       defaults,
       within: within?.queues,
       completeTask: this.#completeTask,
@@ -318,11 +317,8 @@ export class Transactions {
  * Qualifies a session's name with its caller's queues, unless the name is a secret. Otherwise, a caller who reused the
  * name would get another caller's results, or make its calls count as repeats. A name cannot contain the separator.
  */
-function storedSessionOf(
-  { session, secretSession, within }: TransactRequest,
-  version: number,
-): string {
-  if (session === "" || version < VERSION_7) return session;
+function storedSessionOf({ session, secretSession, within }: TransactRequest): string {
+  if (session === "") return session;
   if (secretSession === true) return `${session}\t*`;
   const scope = within && createHash("sha256").update(within.queues.toSorted().join());
   return `${session}\t${scope?.digest("base64url") ?? ""}`;

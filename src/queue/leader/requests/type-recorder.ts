@@ -1,6 +1,6 @@
 // Writes the types that applications declare to the log. A type counts as known even before its declaration commits.
 import { BUILTIN_TYPE_NAMES, isExternalWorker } from "../../../contract/input/identifiers.js";
-import { VERSION_8, VERSION_9 } from "../../../contract/input/mesh-versions.js";
+import { VERSION_9 } from "../../../contract/input/mesh-versions.js";
 import type { DeclaredType } from "../../../gen/mesh/v1/command.js";
 import type { TypeDefaults } from "../../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../../gen/mesh/v1/task_service.js";
@@ -64,8 +64,7 @@ export class TypeRecorder {
     const servedQueues = queues.length === 0 ? [undefined] : queues;
     const takesAnyTask = fallback !== undefined && onlyLabel === undefined;
     const fallbacks = takesAnyTask ? servedQueues.map((queue) => fallbackRecord(queue)) : [];
-    const ownSuffix =
-      queues.length === 1 && this.#parts.version() >= VERSION_8 ? `:${queues.join()}` : undefined;
+    const ownSuffix = queues.length === 1 ? `:${queues.join()}` : undefined;
     for (const name of [...types, ...fallbacks]) {
       if (examples?.types.includes(name) === true) continue;
       const perQueue = (ownSuffix !== undefined && name.endsWith(ownSuffix)) || undefined;

@@ -41,7 +41,6 @@ import { isDeferrable } from "../../state/deferral.js";
 import { encodeBatch } from "../../state/entry-codec.js";
 import { SUPPORTED_VERSION } from "../../state/mesh-version.js";
 import type { StepWrite } from "../../../gen/mesh/v1/steps.js";
-import { VERSION_5, VERSION_7 } from "../../../contract/input/mesh-versions.js";
 
 /** Maximum uncommitted entries. Work that arrives in the meantime joins the next entry. */
 const MAX_ENTRIES_IN_FLIGHT = 4;
@@ -272,8 +271,8 @@ export class EntryProposer {
     commands.push(...this.#promote(index, atMs), ...this.#assign(index, atMs));
     addTransactions(true);
     if (commands.length === 0) return undefined;
-    // Redis applies the rules of the version that an entry names. See state.lua.
-    const version = this.#version >= VERSION_5 ? this.#version : undefined;
+    // Redis applies the rules of the version that an entry names. See old-formats/rules.ts.
+    const version = this.#parts.version?.() ?? SUPPORTED_VERSION;
     const batch = { atMs, commands, version };
     this.#append(index, batch, { ...outgoing, waiting: [...outgoing.waiting, ...entry.waiting] });
     if (!this.#outgoing.isEmpty || transactions?.needsEntry === true) proposalTrigger.request();
@@ -316,10 +315,6 @@ export class EntryProposer {
     return this.#resultWait !== "none";
   }
 
-  get #version(): number {
-    return this.#parts.version?.() ?? SUPPORTED_VERSION;
-  }
-
   #endResultWait(next: "none" | "over"): void {
     if (typeof this.#resultWait !== "string") clearTimeout(this.#resultWait);
     this.#resultWait = next;
@@ -359,10 +354,6 @@ export class EntryProposer {
     const { credit, affinity } = this.#parts;
     const match = matchTasks(pending, workers, policy, limit, atMs, credit, affinity);
     const { assigns, overdue } = match;
-    // An older node would leave the key out of its snapshot, and the tables would diverge.
-    if (this.#version < VERSION_5)
-      for (const one of assigns.flatMap(({ assignments }) => assignments))
-        one.debounceKey = undefined;
     this.#rateLimitAlarm.set(match.opensAtMs, now());
     if (assigns.length > 0) placements.record(index, atMs, policy.name, match);
     speculativeState.recordAssignments(assigns, overdue, index);
@@ -380,8 +371,7 @@ export class EntryProposer {
     const { workers, pending } = this.#parts;
     const [worker, last] = [workers.get(nodeId), assignments.at(-1)];
     if (worker !== undefined) worker.lastFence = index;
-    if (last?.place !== undefined && this.#version >= VERSION_7)
-      last.drained = pending.isDrained(last.queue, atMs) || undefined;
+    if (last?.place !== undefined) last.drained = pending.isDrained(last.queue, atMs) || undefined;
   }
 
   #append(index: number, plaintext: CommandBatch, { waiting, submits }: Outgoing): void {

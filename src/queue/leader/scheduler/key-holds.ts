@@ -22,8 +22,6 @@ export interface KeyHoldsParts {
   readonly workers: Pick<WorkerDirectory, "get">;
   readonly pending: Pick<PendingSet, "unblock" | "reloadQueue">;
   readonly proposalTrigger: Pick<CoalescingTrigger, "request">;
-  /** Whether holds outlast the term. */
-  readonly isReplicated: () => boolean;
   /** Logs that these handlers have returned. */
   readonly propose: (attempts: ReturnedAttempt[]) => Promise<unknown>;
   readonly monotonicMs: () => number;
@@ -53,9 +51,8 @@ export class KeyHolds {
 
   /** Holds the key of an attempt that is being ended without a report from its worker. */
   begin(running: RunningTask): void {
-    const { workers, isReplicated } = this.#parts;
-    // Older workers do not report when an aborted handler returns. One that has yet to reach this leader may.
-    const reportsReturn = workers.get(running.nodeId)?.needsPermit ?? isReplicated();
+    // A worker without permits does not report when an aborted handler returns. One that has yet to attach may.
+    const reportsReturn = this.#parts.workers.get(running.nodeId)?.needsPermit ?? true;
     if (reportsReturn && !this.#holds.has(running)) this.#hold(running, Infinity, KEY_HOLD_MS);
   }
 
@@ -86,8 +83,7 @@ export class KeyHolds {
       returned.push({ taskId, fence: running.fence });
     }
     // If the proposal is lost, the worker confirms again to the next leader.
-    if (returned.length > 0 && this.#parts.isReplicated())
-      this.#parts.propose(returned).catch(() => undefined);
+    if (returned.length > 0) this.#parts.propose(returned).catch(() => undefined);
   }
 
   /** Releases the holds that have expired. */

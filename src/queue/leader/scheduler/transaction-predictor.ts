@@ -2,7 +2,6 @@
 // attempts, and notices. Their callers need not wait for Redis, and an added task can be assigned in its own entry. Any
 // transaction whose result is not certain waits for Redis's verdict.
 import { numberedTaskId } from "../../../contract/input/identifiers.js";
-import { VERSION_6 } from "../../../contract/input/mesh-versions.js";
 import { CALL_ID_LENGTH } from "../../../contract/input/transaction-limits.js";
 import type { Command, LoggedTransaction, TransactCommand } from "../../../gen/mesh/v1/command.js";
 import { TaskState } from "../../../gen/mesh/v1/task.js";
@@ -51,7 +50,6 @@ interface Session {
 export interface TransactionPredictorParts {
   readonly pending: Pick<PendingSet, "add" | "hasListedTask">;
   readonly gates: Pick<QueueGates, "closedQueues">;
-  readonly version: () => number;
 }
 
 export class TransactionPredictor {
@@ -107,10 +105,7 @@ export class TransactionPredictor {
     keyedAdditions: readonly (KeyedAddition | undefined)[] = [],
   ): TransactionResult[] | undefined {
     const { index, atMs } = this.#entry;
-    const isSupported = this.#parts.version() >= VERSION_6;
-    const additions = command.transactions.map((one) =>
-      isSupported ? plainAdditionOf(one, atMs) : undefined,
-    );
+    const additions = command.transactions.map((one) => plainAdditionOf(one, atMs));
     const isNew = this.#recordCall(command);
     const values = this.#numbers.take(command, additions, index, isNew);
     if (closesQueues) this.#markUncertain();

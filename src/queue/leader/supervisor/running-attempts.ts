@@ -33,8 +33,6 @@ export interface RunningAttemptsParts {
   readonly proposer: Pick<EntryProposer, "finish" | "release">;
   readonly committedLog: Pick<CommittedLog, "appliedIndex">;
   readonly now: () => number;
-  /** The active mesh version. Default: the latest. */
-  readonly version?: () => number;
   readonly random: () => number;
   /** Stores the progress of running tasks. Default: it is discarded. */
   readonly storeProgress?: ((updates: readonly AttemptProgress[]) => void) | undefined;
@@ -63,7 +61,7 @@ export class RunningAttempts {
    * ignored.
    */
   report(nodeId: string, reports: readonly TaskReport[]): void {
-    const rules = this.#rules(nodeId);
+    const rules = this.#rules();
     const { table, workers, committedLog, credit } = this.#parts;
     const worker = workers.get(nodeId);
     const appliedIndex = committedLog.appliedIndex();
@@ -196,7 +194,7 @@ export class RunningAttempts {
 
   #releaseAll(nodeId: string, loss: Loss, cause: string): void {
     const { table, workers, logger } = this.#parts;
-    const rules = this.#rules(nodeId);
+    const rules = this.#rules();
     const isShuttingDown = workers.isShuttingDown(nodeId);
     const taskCount = [...table.ofNode(nodeId)].filter((running) =>
       this.#endAttempt(
@@ -222,16 +220,8 @@ export class RunningAttempts {
     return proposer.release(release);
   }
 
-  #rules(nodeId: string): EndingRules {
-    const { settings, now, random, workers, redisFullDelayMs } = this.#parts;
-    const workerLabels = workers.get(nodeId)?.hello.labels;
-    return {
-      losses: settings.losses,
-      nowMs: now(),
-      random,
-      workerLabels,
-      redisFullDelayMs,
-      version: this.#parts.version?.(),
-    };
+  #rules(): EndingRules {
+    const { settings, now, random, redisFullDelayMs } = this.#parts;
+    return { losses: settings.losses, nowMs: now(), random, redisFullDelayMs };
   }
 }

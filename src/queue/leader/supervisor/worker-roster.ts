@@ -6,7 +6,6 @@ import type { Candidate } from "../../balancing/policy.js";
 import type { Scheduler } from "../components.js";
 import type { ResolvedLeaderParts } from "../leader-parts.js";
 import type { AttachedWorker } from "../scheduler/worker-directory.js";
-import { VERSION_5 } from "../../../contract/input/mesh-versions.js";
 
 /** How long the workers of an earlier leader have to reconnect. */
 export const RECONNECT_GRACE_MS = 10_000;
@@ -24,7 +23,7 @@ interface TrackedWorker extends Availability {
   readonly throttledUntilMs: number;
 }
 
-type RosterParts = Pick<ResolvedLeaderParts, "workerTable" | "table" | "now" | "version"> & {
+type RosterParts = Pick<ResolvedLeaderParts, "workerTable" | "table" | "now"> & {
   readonly workers: Scheduler["workers"];
   readonly proposer: Pick<Scheduler["proposer"], "command">;
 };
@@ -80,8 +79,7 @@ export class WorkerRoster {
 
   /** Proposes the differences between the directory and the replicated table. */
   sweep(): void {
-    const { workers, table, proposer, now, version } = this.#parts;
-    const recorded = version() >= VERSION_5 ? this.#parts.workerTable : undefined;
+    const { workers, table, proposer, now, workerTable: recorded } = this.#parts;
     const nowMs = Math.floor(now());
     const records: WorkerRecord[] = [];
     for (const [id, tracked] of this.#tracked) {

@@ -3,17 +3,13 @@ import type { RedisConnection } from "../../../platform/redis/connection.js";
 import { readAppliedEntry } from "./applier.js";
 import { QueueError } from "../../../contract/errors.js";
 import type { RedisKeys } from "../keys.js";
+import { IndexWaiters } from "./index-waiters.js";
 
 /** Maximum concurrent waiters. */
 const MAX_WAITERS = 10_000;
 /** Delay before retrying a failed subscription. */
 const RESUBSCRIBE_DELAY_MS = 200;
 const OVERLOADED_RETRY_MS = 1_000;
-
-interface Waiter {
-  readonly index: number;
-  readonly settle: (reached: boolean) => void;
-}
 
 export interface AppliedIndexWatchOptions {
   /** A shared connection for reads. */
@@ -29,11 +25,8 @@ export interface AppliedIndexWatchOptions {
  */
 export class AppliedIndexWatch {
   readonly #options: AppliedIndexWatchOptions;
-  readonly #waiters = new Set<Waiter>();
+  readonly #waiters = new IndexWaiters();
   readonly #stopWatching: () => void;
-  /** The lowest index that any waiter needs, so that most messages can skip the scan. */
-  #lowestAwaited = Number.POSITIVE_INFINITY;
-  #appliedIndex = 0;
   #highestIndex = 0;
   /** The number of messages received. */
   #messageCount = 0;
@@ -51,7 +44,7 @@ export class AppliedIndexWatch {
 
   /** The last applied index that Redis published. It decreases if Redis loses writes. */
   get appliedIndex(): number {
-    return this.#appliedIndex;
+    return this.#waiters.appliedIndex;
   }
 
   /** The highest applied index ever published. A Redis that lost writes will reach it again. */
@@ -64,28 +57,11 @@ export class AppliedIndexWatch {
    * @throws QueueError "overloaded" if there are too many waiters
    */
   async waitFor(index: number, timeoutMs: number, signal?: AbortSignal): Promise<boolean> {
-    if (this.#appliedIndex >= index) return true;
-    if (this.#closed || signal?.aborted === true) return false;
-    if (this.#waiters.size >= MAX_WAITERS) {
+    if (this.appliedIndex < index && this.#waiters.size >= MAX_WAITERS) {
       const message = `${MAX_WAITERS} calls are already waiting for Redis`;
       throw new QueueError("overloaded", message, { retryAfterMs: OVERLOADED_RETRY_MS });
     }
-    return new Promise<boolean>((resolve) => {
-      const waiter: Waiter = {
-        index,
-        settle: (reached) => {
-          clearTimeout(timer);
-          signal?.removeEventListener("abort", abandon);
-          this.#waiters.delete(waiter);
-          resolve(reached);
-        },
-      };
-      const abandon = (): void => waiter.settle(false);
-      const timer = setTimeout(abandon, timeoutMs);
-      signal?.addEventListener("abort", abandon, { once: true });
-      this.#waiters.add(waiter);
-      this.#lowestAwaited = Math.min(this.#lowestAwaited, index);
-    });
+    return await this.#waiters.waitFor(index, timeoutMs, signal);
   }
 
   /** Stops watching, and resolves all waiters with false. */
@@ -94,7 +70,7 @@ export class AppliedIndexWatch {
     clearTimeout(this.#retryTimer);
     this.#stopWatching();
     this.#options.subscriber.client.off("message", this.#onMessage);
-    for (const waiter of [...this.#waiters]) waiter.settle(false);
+    this.#waiters.close();
   }
 
   readonly #onMessage = (channel: string, message: string): void => {
@@ -132,14 +108,7 @@ export class AppliedIndexWatch {
   }
 
   #recordIndex(index: number): void {
-    this.#appliedIndex = index;
     this.#highestIndex = Math.max(this.#highestIndex, index);
-    if (index < this.#lowestAwaited) return;
-    let lowest = Number.POSITIVE_INFINITY;
-    for (const waiter of [...this.#waiters]) {
-      if (waiter.index <= index) waiter.settle(true);
-      else lowest = Math.min(lowest, waiter.index);
-    }
-    this.#lowestAwaited = lowest;
+    this.#waiters.update(index);
   }
 }

@@ -27,6 +27,7 @@ import type { RedisKeys } from "../keys.js";
 import { runPipeline, Keyspace, type KeyspaceOptions } from "../keyspace.js";
 import { overlapCalls } from "../overlapped-calls.js";
 import { RedisScript } from "../script.js";
+import { convertOldRedis } from "../old-redis.js";
 import { RedisScrubber } from "../scrubber.js";
 
 /**
@@ -95,6 +96,11 @@ export class RedisApplier extends Keyspace {
   async checkPermissions(): Promise<void> {
     const denied = await callRedis(() => checkCommandAccess(this.redis, this.keys.prefix));
     if (denied !== undefined) throw new RedisRefused(new Error(denied.reason));
+  }
+
+  /** See `convertOldRedis`. `apply` rejects old data with AppliedIndexMismatch. */
+  convert(beforeStep: () => void): Promise<boolean> {
+    return convertOldRedis(this, this.#options.owner?.(), beforeStep);
   }
 
   /** @throws RedisUnavailable */

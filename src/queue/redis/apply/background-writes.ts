@@ -166,7 +166,6 @@ export class ProgressWriter extends BackgroundWriter {
     for (const { taskId } of batch) this.#buffer.delete(taskId);
     const args = batch.flatMap(({ taskId, fence, percent, data }) => {
       if (data === undefined) return [taskId, fence, percent];
-      // An older node reads only the percentage, and treats an empty one as 0.
       const hasPercent = percent !== 0 || Number.isFinite(Number(data));
       return [
         taskId,

@@ -2,7 +2,7 @@
 // flattened. The encoding depends only on the entry, never on this node's clock.
 import { createHash } from "node:crypto";
 import { isAscii } from "node:buffer";
-import { VERSION_8 } from "../../../contract/input/mesh-versions.js";
+import { RULE } from "../../old-formats/rules.js";
 import type {
   Dead,
   EditCommand,
@@ -370,7 +370,9 @@ function writeSubmitItem(writer: EntryWriter, task: TaskDefinition, externalId?:
   const isStoredSeparately = isLarge(task.data);
   const inline = isStoredSeparately ? { ...task, data: "" } : task;
   const stored =
-    externalId && writer.version >= VERSION_8 ? abbreviated(inline, externalId) : inline;
+    externalId && writer.version >= RULE.COMPACT_LISTINGS
+      ? abbreviated(inline, externalId)
+      : inline;
   writer
     .text(task.id)
     .text(laneName(task.queue, task.priority))

@@ -1,4 +1,4 @@
-// Since mesh version 8, the stored definition of a listed task does not repeat its external ID or its queue. The rest of
+// The stored definition of a listed task does not repeat its external ID or its queue. The rest of
 // the run state has both.
 import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import { payloadText } from "../../../wire/payload.js";

@@ -5,7 +5,7 @@ import { group, record } from "./define-layout.js";
 
 // Commands. A DATA_POSITION is that of large data among the payload arguments, or 0 if the definition has the data.
 
-/** An entry follows the rules of its mesh VERSION (0 before version 5), so an older log replays to the same state. */
+/** An entry follows the rules of its mesh VERSION. See old-formats/rules.ts. */
 export const ENTRY = record("INDEX AT_MS COMMANDS VERSION");
 export const COMMAND_KIND = {
   SUBMIT: 1,
@@ -176,7 +176,7 @@ export const STEP_VERDICT = {
 
 // Stored in a task's run state. state-layout.ts declares the state itself.
 
-/** An element of the history. Older releases stored no ENDED_INDEX, and only a failure has a STACK. */
+/** An element of the history. ENDED_INDEX may be absent, and only a failure has a STACK. */
 export const ATTEMPT = record(
   "NUMBER WORKER FENCE STARTED_AT FINISHED_AT OUTCOME MESSAGE ENDED_INDEX STACK",
 );
@@ -192,9 +192,9 @@ export const OPTION = record(
   "CANCEL_ON_FAILURE", // 1: it is cancelled if a dependency does not complete
   "AWAITED", // 1: other tasks wait for it, so it must be settled once it finishes
   "WAITS", // IDs of the dependencies that have not completed yet
-  "FAMILY", // since mesh version 3; absent or 0 for none
-  "DEBOUNCE RETENTION", // since mesh version 4; absent or false for none
-  "ROLLBACK", // since mesh version 7; absent or false unless a step has an undo
+  "FAMILY", // absent or 0 for none
+  "DEBOUNCE RETENTION", // absent or false for none
+  "ROLLBACK", // absent or false unless a step has an undo
 );
 export const ROLLBACK = record(
   "PHASE",
@@ -215,7 +215,7 @@ export const FAMILY = record(
   "KEY_HOLD", // 0, or whether it blocks its ordered key while it waits for children
   "INHERITS_POSITION", // 1: it runs in its parent's place while the parent waits
   "PLACEMENT", // only in a submission: a CHILD_PLACEMENT
-  // Since mesh version 4, and absent unless adoption.lua or descendants.lua has set them:
+  // Absent unless adoption.lua or descendants.lua has set them:
   "HAS_LINKS", // 1: it counts in UNCOMPLETED_DEPENDENTS of the tasks that it links to
   "ADOPTERS", // IDs of the other parents that count it, until they have completed or are removed
   "TREE",
@@ -238,7 +238,7 @@ export const OMISSION = { OUT_OF_SCOPE: 1, TOO_MANY: 2 } as const;
 export const DEBOUNCE = record(
   "KEY", // with its scope
   "LATEST_RUN_AT", // 0 if it can be postponed without limit
-  "DATA_AGE", // whether its key has had a newer task; since mesh version 5
+  "DATA_AGE", // whether its key has had a newer task
 );
 export const DATA_AGE = { NEWEST: 1, OUTDATED: 2 } as const;
 /** An age of -1 stands for the mesh's default. */
@@ -293,7 +293,7 @@ export const RESPONSE = record(
   "STATUS", // the first task's previous one, or 0 if there is no such task
   "STATE", // its new state if it is the only task and was changed, or ""
   "KEY_HOLDER", // the task that holds its unique or debounce key, or ""
-  "REJECTION", // since mesh version 6, and only if its one task is unchanged; otherwise absent or false
+  "REJECTION", // only if its one task is unchanged; otherwise absent or false
   "ROLLBACKS", // the number that a cancellation has started; absent for none
 );
 export const REJECTION = {

@@ -230,7 +230,7 @@ export interface TaskOptions {
   readonly waitsFor: readonly string[];
   /** Whether other tasks wait for this one. If it has finished, they have not all been updated yet. */
   readonly isAwaited?: boolean;
-  /** Whether its debounce key has had a newer task. Never set for a task from before mesh version 5. */
+  /** Whether its debounce key has had a newer task. Never set for a task that predates the rule DATA_AGE. */
   readonly isOutdated?: boolean;
   /** Undefined if the task has no children. */
   readonly children?: ChildCounts | undefined;

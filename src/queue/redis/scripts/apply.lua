@@ -8,7 +8,7 @@
 -- ARGV[7…] large payloads, which submit commands refer to by position
 -- Returns  outcomes in MessagePack, or "" if there are none;
 --          error "APPLIEDMISMATCH <applied index>" when ARGV[1] is not the applied index, or
---          "APPLIEDMISMATCH -1" while a snapshot is being loaded, or after a script failed midway;
+--          "APPLIEDMISMATCH -1" until a restore or old-redis.lua has finished, or after a script failed midway;
 --          error "FOREIGNMESH <identity>" if the queue belongs to another mesh;
 --          error "LATERLAYOUT <layout>" if a later release has written it
 --- @uses dump-record.lua: close_dump, open_dump
@@ -19,7 +19,6 @@ open_dump() -- before-images.lua defines its functions only during a dump
 --- @uses flush.lua: flush
 --- @uses keys.lua: KEY
 --- @uses ledger.lua: ledger
---- @uses migration.lua: migration
 --- @uses outcome.lua: close_outcome, outcomes
 --- @uses task-refs.lua: refs
 --- @uses working-set.lua: load
@@ -61,8 +60,7 @@ if has_other_commands or has_transactions then
   if has_other_commands then
     --- @enclose "client-commands.lua"
     --- @enclose "upkeep-commands.lua"
-    --- @include "migration.lua"
-    transitions[COMMAND_KIND.KEEP], strides[COMMAND_KIND.KEEP] = migration.keep, KEEP_ITEM.LENGTH
+    --- @enclose "old-commands.lua"
   end
   -- A function has its own limit of 200 local variables.
   local function define_transactions()
@@ -75,7 +73,10 @@ end
 
 local rejection = position.open(ARGV[6])
 if rejection then return rejection end
-if ledger.unchecked("EXISTS", KEY.RESTORING) == 1 then position.index = PARTIALLY_UPDATED end
+local needs_conversion = not position.has_ledger and position.index ~= "0"
+if needs_conversion or ledger.unchecked("EXISTS", KEY.RESTORING, KEY.CONVERSION) > 0 then
+  position.index = PARTIALLY_UPDATED
+end
 -- If only the position was lost, the log must not be replayed on top of the remaining data.
 if
   position.index == "0"
@@ -104,14 +105,10 @@ for _, entry in ipairs(entries) do
 end
 --- @include "allow-oom.lua"
 if #entries > 0 then position.write(PARTIALLY_UPDATED, 0, position.index) end
-ledger.open(position.ledger_marks, ARGV[1] == "0")
+ledger.open(not position.has_ledger)
 load(ids)
--- Older releases applied entries without maintaining the backlog index. migration.lua then rebuilds it.
 if (ledger.unchecked("SET", KEY.BACKLOG_APPLIED, ARGV[2], "GET") or "0") ~= ARGV[1] then
-  if position.ledger_marks ~= "" then ledger.fail(KEY.BACKLOG_APPLIED) end
-  position.write(PARTIALLY_UPDATED, 0, position.index)
-  redis.call("UNLINK", KEY.BACKLOG)
-  redis.call("HSET", KEY.BACKLOG_REBUILD, "lane", "", "after", "-1")
+  ledger.fail(KEY.BACKLOG_APPLIED)
 end
 for _, entry in ipairs(entries) do
   for _, command in ipairs(entry[ENTRY.COMMANDS]) do

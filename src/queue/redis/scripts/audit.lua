@@ -14,7 +14,7 @@
 --- @uses steps.lua: steps
 
 ledger.guards_reads = false
-local applied_index, is_backlog_indexed = 0, false
+local applied_index = 0
 local mismatches, running = {}, {}
 
 local function report_mismatch(id, text)
@@ -84,7 +84,7 @@ local function check_task(id, state)
   if status == PENDING and not redis.call("ZSCORE", KEY.LANES, state[LANE]) then
     report_mismatch(id, "is pending in the lane " .. state[LANE] .. ", which is not listed")
   end
-  if status == PENDING and is_backlog_indexed and not redis.call("ZSCORE", KEY.BACKLOG, backlog_member(id, state)) then
+  if status == PENDING and not redis.call("ZSCORE", KEY.BACKLOG, backlog_member(id, state)) then
     report_mismatch(id, "is missing in the set backlog")
   end
   for _, member in ipairs(state.listing and { listings.members(id, state, state.listing) } or {}) do
@@ -138,8 +138,6 @@ end
 
 local applied = redis.call("GET", KEY.APPLIED) or "0"
 applied_index = tonumber(string.match(applied, "^%-?%d+"))
-is_backlog_indexed = tonumber(redis.call("GET", KEY.BACKLOG_APPLIED)) == applied_index
-  and redis.call("EXISTS", KEY.BACKLOG_REBUILD) == 0
 
 local set = ARGV[1]
 for i = 2, #ARGV do

@@ -1,7 +1,7 @@
 -- Looks for lost data in the next page of the tasks, of the kept keys and of the ledger; see ledger.lua. If it finds
 -- any, it marks Redis to be rebuilt.
 -- KEYS[1]  prefix of the mesh, see keys.lua
--- ARGV[1]  approximate size of a page   ARGV[2…5] cursors: "0" to start a scan, "" to skip it
+-- ARGV[1]  approximate size of a page   ARGV[2…4] cursors: "0" to start a scan, "" to skip it
 -- Returns  {cursors, {key, problem, …}}, with "" for a finished scan; error "REBUILDING …" if a rebuild is due or running
 --- @uses applied.lua: PARTIALLY_UPDATED, position
 --- @uses backlog-index.lua: varint_at
@@ -15,8 +15,8 @@ if rejection then return rejection end
 if position.index == PARTIALLY_UPDATED or redis.call("EXISTS", KEY.RESTORING) == 1 then
   return redis.error_reply("REBUILDING its data is being restored from the log")
 end
-local TASK_SCAN, KEY_SCAN, LEDGER_SCAN, ADOPTION_SCAN = 1, 2, 3, 4
-local cursors, findings = { unpack(ARGV, 2, 5) }, {}
+local TASK_SCAN, KEY_SCAN, LEDGER_SCAN = 1, 2, 3
+local cursors, findings = { unpack(ARGV, 2, 4) }, {}
 
 local function report(key, problem)
   findings[#findings + 1], findings[#findings + 2] = string.gsub(string.sub(key, #PREFIX + 1), "%c", "/"), problem
@@ -87,18 +87,5 @@ scan(LEDGER_SCAN, KEY.LEDGER, function(key, expected)
   end
 end)
 
-if #findings > 0 then
-  ledger.mark_damaged()
-elseif completeness ~= 0 then
-  cursors[ADOPTION_SCAN] = ""
-elseif cursors[TASK_SCAN] == "" and cursors[ADOPTION_SCAN] ~= "" then
-  --- @include "allow-oom.lua"
-  local pattern = string.gsub(PREFIX, "[%*%?%[%]\\]", "\\%0") .. "*"
-  local cursor, keys = unpack(redis.call("SCAN", cursors[ADOPTION_SCAN], "MATCH", pattern, "COUNT", ARGV[1]))
-  for _, key in ipairs(keys) do
-    ledger.adopt(key)
-  end
-  cursors[ADOPTION_SCAN] = cursor == "0" and "" or cursor
-  if cursor == "0" then redis.call("ZADD", KEY.LEDGER, 1, IS_COMPLETE) end
-end
+if #findings > 0 then ledger.mark_damaged() end
 return { cursors, findings }

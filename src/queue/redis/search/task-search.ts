@@ -21,7 +21,7 @@ import {
 } from "./sequence-index.js";
 import { type TaskFilter, TaskMatcher } from "./task-filter.js";
 import { listedTasksWithKeys } from "../listed-key-reader.js";
-import { unindexedKeyCandidates } from "../migration.js";
+import { unindexedKeyCandidates } from "../old-redis.js";
 
 /**
  * The number of tasks in the first step, and the maximum in any step. The node and Redis serve other requests

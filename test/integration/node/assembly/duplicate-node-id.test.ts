@@ -7,10 +7,14 @@ import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest
 import { ClientPool } from "../../../../src/rpc/transport/client-pool.js";
 import { identifyListener } from "../../../../src/node/api/peers/identify-listener.js";
 import { RegistryKeys } from "../../../../src/platform/discovery/keys.js";
-import { encodeNodeRecord } from "../../../../src/platform/discovery/records.js";
+import { encodeNodeRecord, type NodeRecord } from "../../../../src/platform/discovery/records.js";
 import { Registry } from "../../../../src/platform/discovery/registry.js";
 import { asNodeFailure, NodeFailure } from "../../../../src/node/assembly/errors.js";
-import { takeoverFailure, requireNameUnused } from "../../../../src/node/assembly/name-conflict.js";
+import {
+  takeoverFailure,
+  requireNameUnused,
+  requireNoRetiredNode,
+} from "../../../../src/node/assembly/other-processes.js";
 import { LogWentBack } from "../../../../src/raft/index.js";
 import { createLogger } from "../../../../src/platform/telemetry/logger.js";
 import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
@@ -46,6 +50,17 @@ test("a node with an empty directory does not start under a live node's ID", asy
   await expectMembersUnchanged();
 });
 
+test("a node does not start while one of a retired release is running", async () => {
+  const { meshId } = await mesh.http.cluster();
+  const record = { id: "n2", meshId, address: mesh.addressOf("n2"), version: "0.5.0" };
+  const check = (changes: object) =>
+    requireNoRetiredNode([{ ...record, ...changes } as NodeRecord], undefined);
+
+  await expect(check({})).rejects.toThrow(/n2 runs taskmesh 0\.5\.0.*upgrade the mesh to 0\.6\.0/);
+  await expect(check({ version: "0.6.0" })).resolves.toBeUndefined();
+  await expect(check({ address: "127.0.0.1:1" })).resolves.toBeUndefined();
+});
+
 test("a node does not start on a copy of a live node's directory", async () => {
   const original = path.join(mesh.config.nodes.dataDir, "nodes", "n2");
   const isState = (file: string): boolean => !path.basename(file).startsWith("lock");
@@ -66,7 +81,7 @@ test("a voter's messages are not redirected to an empty process that registers u
   const record = registry.watch.get(voter);
   if (record === undefined) throw new Error(`${voter} is not registered`);
   const address = "127.0.0.1:1";
-  // Release 0.3 overwrites the member's record like this.
+  // Overwrites the member's record.
   const keys = new RegistryKeys("test");
   const empty = encodeNodeRecord({
     ...record,

@@ -8,7 +8,6 @@ import { TaskFeed } from "../../../../src/node/reads/task-feed.js";
 import { NodeTaskReads, type TaskReadsOptions } from "../../../../src/node/reads/task-reads.js";
 import { logIndex, NodeStopped } from "../../../../src/raft/index.js";
 import { AssignmentTable } from "../../../../src/queue/state/assignment-table.js";
-import { MeshVersion } from "../../../../src/queue/state/mesh-version.js";
 import { DefinitionCache } from "../../../../src/queue/state/definition-cache.js";
 import {
   type AppliedLog,
@@ -104,7 +103,7 @@ function readsOf({
 }: NodeState): NodeTaskReads {
   return new NodeTaskReads({
     raft,
-    machine: { appliedIndex: committed, definitions, table, version: new MeshVersion() },
+    machine: { appliedIndex: committed, definitions, table },
     reader,
     logs: { read: unused },
     logWriter,

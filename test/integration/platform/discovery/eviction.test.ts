@@ -25,7 +25,6 @@ test("nodes are found until they leave", async () => {
   await fixture.bench.node("n1");
   const { writer } = await fixture.bench.node("n2");
   expect(await fixture.redis.withClient((client) => client.exists(keys.node("n1")))).toBe(0);
-  // An older release does this when it finds a record missing.
   await fixture.redis.withClient((client) => client.del(keys.index));
 
   expect(await discoveredIds()).toEqual(["n1", "n2"]);
@@ -76,7 +75,7 @@ test("workers:active is not evicted, and expires after the last node has stopped
   await expect.poll(activeWorkers).toEqual([]);
 });
 
-test("when Redis has free memory, a record has a TTL and the key that older releases read", async () => {
+test("when Redis has free memory, a record has a TTL and is in the index", async () => {
   await fixture.redis.set("maxmemory", 0);
   const { writer } = await fixture.bench.node("n1");
 

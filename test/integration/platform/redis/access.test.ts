@@ -74,8 +74,7 @@ describe("the commands in the access check", () => {
     const checked = new Set(
       [...ACCESS_SCRIPT.matchAll(/\{ "([A-Z]+)"/g)].map(([, command]) => command),
     );
-    // ledger.lua falls back to ZSCORE.
-    expect([...called].filter((command) => !checked.has(command))).toEqual(["ZMSCORE"]);
+    expect([...called].filter((command) => !checked.has(command))).toEqual([]);
   });
 
   it("leave no keys behind", async () => {

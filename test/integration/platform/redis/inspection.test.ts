@@ -70,8 +70,8 @@ it.each([
   ["noeviction", []],
   ["allkeys-lru", [expect.stringContaining(`WARNING: ${EVICTION_WARNING}`)]],
   ["allkeys-random", [expect.stringContaining("it evicts tasks")]],
-  ["volatile-lru", [expect.stringContaining("it evicts only keys with a TTL. Tasks are safe")]],
-  ["volatile-ttl", [expect.stringContaining("it evicts only keys with a TTL. Tasks are safe")]],
+  ["volatile-lru", []],
+  ["volatile-ttl", []],
 ])("`up` warns if Redis evicts keys: maxmemory-policy %s", async (policy, warnings) => {
   const started = await RedisServer.start({ args: ["--maxmemory-policy", policy] });
   server = started;

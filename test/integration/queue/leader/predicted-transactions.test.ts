@@ -68,24 +68,17 @@ const commandsSince = (count: number) =>
     .map(({ batch }) => batch?.commands.map(({ kind }) => kind?.$case).join());
 const runningIds = () => [...scripted.table.tasks()].map(({ assignment }) => assignment.taskId);
 
-test.for([
-  [6, ["transact,assign"]],
-  [5, ["transact", "assign"]],
-] as const)(
-  "in mesh version %i, a plain addition starts with the entries %j",
-  async ([version, entries]) => {
-    scripted.version = version;
-    scripted.attach("n1", 100);
-    await run(ADD);
+test("a plain addition starts in its own entry", async () => {
+  scripted.attach("n1", 100);
+  await run(ADD);
 
-    for (let number = 2; number <= 30; number += 1) {
-      const count = scripted.entries.length;
-      expect(await run(ADD)).toMatchObject({ applied: true, number });
-      expect(commandsSince(count)).toEqual(entries);
-      expect(runningIds().at(-1)).toBe(numberedTaskId(PREFIX, number));
-    }
-  },
-);
+  for (let number = 2; number <= 30; number += 1) {
+    const count = scripted.entries.length;
+    expect(await run(ADD)).toMatchObject({ applied: true, number });
+    expect(commandsSince(count)).toEqual(["transact,assign"]);
+    expect(runningIds().at(-1)).toBe(numberedTaskId(PREFIX, number));
+  }
+});
 
 test("one entry ends an attempt, publishes a held notice and assigns the next task", async () => {
   scripted.attach("n1", 1);

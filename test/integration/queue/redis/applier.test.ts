@@ -159,6 +159,7 @@ describe("submit", () => {
   it("keeps sequences exact at high log indexes", async () => {
     const index = 2 ** 39 - 1;
     await redis.set(log.keys.applied, `${index - 1} 1`);
+    await log.applier.convert(() => undefined);
     await log.applier.apply([entry(index, [submit("a", "b")])]);
     const head = await log.reader.pendingHeads([{ queue: "default", priority: 5 }], 9);
     expect(head.map(({ id, sequence }) => [id, sequence])).toEqual([

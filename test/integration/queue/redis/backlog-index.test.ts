@@ -1,6 +1,8 @@
 // Tests the indexes through which the scheduler reads the backlog.
 import type { Redis } from "ioredis";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
+import { AppliedIndexMismatch } from "../../../../src/queue/redis/errors.js";
+import { entry } from "../../../support/queue/redis/applied-log.js";
 import { lineName } from "../../../../src/queue/task/backlog-query.js";
 import {
   type AppliedLog,
@@ -122,7 +124,7 @@ test("the first task of an ordered key blocks the key until it finishes, and aga
 });
 
 test.each(["missing", "outdated"])(
-  "rebuilds an index that an older release left %s",
+  "resumes the conversion of an index that an earlier release left %s",
   async (indexState) => {
     const names = [`${log.keys.prefix}backlog`, `${log.keys.prefix}backlog:applied`];
     await log.append(submit("gone"));
@@ -134,11 +136,17 @@ test.each(["missing", "outdated"])(
     for (const name of names)
       await (indexState === "missing" ? redis.del(name) : redis.rename(`${name}:old`, name));
     await redis.set(log.keys.applied, "2 1 2");
-    await log.append([]);
 
-    expect(await log.reader.pendingLines("", 2)).toBe("indexing");
+    // The check for damage takes one step, and then the first lane is indexed.
+    const beforeStep = vi.fn().mockReturnValueOnce(1).mockReturnValueOnce(1);
+    beforeStep.mockImplementation(() => expect.fail("interrupted"));
+    await expect(log.applier.convert(beforeStep)).rejects.toThrow("interrupted");
+    const early = [entry(3, [submit("early")])];
+    await expect(log.applier.apply(early)).rejects.toThrow(AppliedIndexMismatch);
+    expect(await log.applier.convert(() => undefined)).toBe(true);
+    expect(await log.applier.convert(() => undefined)).toBe(false);
+
     await log.append([submit("g"), cancel("a", "d")]);
-    expect(await log.reader.pendingLines("", 2)).toBe("indexing");
     expect(await log.reader.pendingLines("", 9)).toHaveLength(2);
 
     const flows = [{ key: "", afterSequence: -1, limit: 9 }];

@@ -1,7 +1,7 @@
 // Damages each key that the log determines, and checks that the damage is found, reaches no snapshot and is repaired.
 import fc from "fast-check";
 import type { Redis } from "ioredis";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { type DumpPiece, RedisDump } from "../../../../src/queue/redis/dump.js";
 import {
   AppliedIndexMismatch,
@@ -80,21 +80,10 @@ test("a notice that release 0.4 did not record in the ledger is not taken for da
   expect((await log.reader.getNoticeTimes(0, 10)).size).toBe(2);
   expect(await findDamage()).toEqual([]);
 
-  await log.append(submit("new"));
+  await log.applier.convert(() => undefined);
   expect(await findDamage()).toEqual([]);
   await redis.zrem(log.keys.noticed, "p");
   expect(await findDamage()).toEqual(["the key noticed has size 1 instead of 2"]);
-});
-
-test("a lost task is detected if the ACL denies ZMSCORE", async () => {
-  await redis.acl("SETUSER", "default", "-zmscore");
-  onTestFinished(async () => {
-    await redis.acl("SETUSER", "default", "+zmscore");
-  });
-  await log.append(submit("a"));
-  expect(await log.reader.getTask("b")).toBeUndefined();
-  await redis.del(log.keys.task("a"));
-  await expect(log.reader.getTask("a")).rejects.toThrow(RedisDamaged);
 });
 
 test("reads keep failing after the first one has found the damage", async () => {
@@ -151,16 +140,26 @@ test.for([
   ["steps:r", true],
 ] as const)(
   "finds the loss of %s in data that was written without a ledger",
-  async ([name, isAdopted]) => {
+  async ([name, isConverted]) => {
     await fill();
     await redis.del(`${log.keys.prefix}ledger`);
     await redis.set(log.keys.applied, `${log.lastIndex} 1 1 - 4`);
-    if (isAdopted) await log.append(submit("new"));
+    if (isConverted) await log.applier.convert(() => undefined);
     expect(await findDamage()).toEqual([]);
     await redis.del(log.keys.prefix + name);
     expect(await findDamage()).toEqual([`the key ${name} is missing`]);
   },
 );
+
+test("data that lacks a ledger and is damaged is rebuilt instead of converted", async () => {
+  await fill();
+  await redis.del(`${log.keys.prefix}ledger`, `${log.keys.prefix}data:p`);
+  await redis.set(log.keys.applied, `${log.lastIndex} 1 1 - 4`);
+
+  await log.applier.convert(() => undefined);
+
+  expect(await log.applier.appliedIndex()).toBe(-1);
+});
 
 test("finds the loss of everything but the applied position", async () => {
   await fill();

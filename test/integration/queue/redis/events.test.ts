@@ -245,6 +245,7 @@ describe("the event stream", () => {
     await redis.flushall();
     // Simulate a restored snapshot, which has no earlier events.
     await redis.set(log.keys.applied, "10 1");
+    await log.applier.convert(() => undefined);
 
     await expect(reader.read({ index: 5, position: 0 })).rejects.toMatchObject({ oldestIndex: 11 });
     await log.applier.apply([entry(11, [submit("b")])]);
@@ -258,6 +259,7 @@ describe("the event stream", () => {
     await log.append(submit("a"));
     // Simulate a snapshot restore after Redis lost only its latest writes.
     await redis.set(log.keys.applied, "10 1");
+    await log.applier.convert(() => undefined);
     await log.applier.apply([entry(11, [submit("b")])]);
 
     const [record, ...others] = await reader.read(START);

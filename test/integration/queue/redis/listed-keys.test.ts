@@ -1,7 +1,6 @@
 // Tests the listed tasks whose unique key ends with their external ID, which are indexed and stored compactly.
 import type { Redis } from "ioredis";
 import { expect, it } from "vitest";
-import { VERSION_7 } from "../../../../src/contract/input/mesh-versions.js";
 import { KeyScope, TaskState, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
 import type { Change } from "../../../../src/gen/mesh/v1/transaction.js";
 import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
@@ -51,7 +50,7 @@ it("a task stores its external ID once, and reads back whole", async () => {
 });
 
 it("a task of mesh version 7 has the layout of that version, and keeps its key after the upgrade", async () => {
-  log.version = VERSION_7;
+  log.version = 7;
   await mesh.run([job(1)]);
   log.version = SUPPORTED_VERSION;
   await mesh.run([job(2)]);

@@ -5,7 +5,7 @@ import {
   inferRejection,
   type RejectedChange,
   rejectionError,
-} from "../../../../src/node/leadership/task-rejections.js";
+} from "../../../../src/queue/leader/changes/task-rejections.js";
 import { OperationReader } from "../../../../src/queue/redis/operation-reader.js";
 import {
   type AppliedLog,

@@ -11,7 +11,7 @@ import {
   type Suspension,
 } from "../../../../src/gen/mesh/v1/steps.js";
 import { AttemptOutcome, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
-import { publicPage } from "../../../../src/node/reads/step-listing.js";
+import { publicPage } from "../../../../src/queue/redis/steps/step-listing.js";
 import { type AuditFinding, RedisAudit } from "../../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../../src/queue/redis/dump.js";
 import { RedisRestorer } from "../../../../src/queue/redis/restorer.js";
@@ -35,7 +35,7 @@ import {
   settle,
 } from "../../../support/queue/redis/applied-log.js";
 import { taskOf, withFreshRedis } from "./fresh-redis.js";
-import { deadDescendants } from "../../../../src/node/reads/dead-children.js";
+import { deadDescendants } from "../../../../src/queue/redis/steps/dead-children.js";
 
 let log: AppliedLog;
 let redis: Redis;
@@ -452,7 +452,7 @@ describe("version 6", () => {
     );
     const read = async (at: string): Promise<ListTaskStepsResponse> =>
       (await log.reader.getSteps("a", at))?.page ?? expect.unreachable();
-    const preview = await publicPage("", read, { id: "a", fromStep, includesNested: true });
+    const preview = await publicPage("", read, { id: "a", fromStep });
     await log.append([cancel("a"), retryFrom(fromStep)]);
     const kept = (await stepsOf("a")).map(({ name }) => name);
     expect(preview.steps.filter((one) => one.discarded).map(({ name }) => name)).toEqual(expected);

@@ -1,7 +1,6 @@
 // Tests with seeded logs that transactions never break the apply script, and that their effect depends only on the log.
 import type { Redis } from "ioredis";
 import { expect, it } from "vitest";
-import { VERSION_7 } from "../../../../src/contract/input/mesh-versions.js";
 import { KeyScope, TaskState, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
 import type { Change, Condition } from "../../../../src/gen/mesh/v1/transaction.js";
 import { type AuditFinding, RedisAudit } from "../../../../src/queue/redis/audit.js";
@@ -296,7 +295,7 @@ it.each(SEEDS)("log %i has the same effect with the layouts of mesh version 7", 
   };
 
   expect(await observe(await freshRedis(0), SUPPORTED_VERSION)).toEqual(
-    await observe(await freshRedis(1), VERSION_7),
+    await observe(await freshRedis(1), 7),
   );
 });
 

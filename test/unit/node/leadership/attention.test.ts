@@ -1,8 +1,8 @@
 // Tests the rules behind `GET /attention` with a manual clock.
 import { describe, expect, test } from "vitest";
 import { Departure, QueueSummary, WorkerRecord } from "../../../../src/gen/mesh/v1/attention.js";
-import { assessQueue } from "../../../../src/node/leadership/attention/problems.js";
-import { UnservedTasks } from "../../../../src/node/leadership/attention/unserved-tasks.js";
+import { assessQueue } from "../../../../src/queue/leader/attention/problems.js";
+import { UnservedTasks } from "../../../../src/queue/leader/attention/unserved-tasks.js";
 import { WorkerDirectory } from "../../../../src/queue/leader/scheduler/worker-directory.js";
 import {
   RECONNECT_GRACE_MS,
@@ -25,15 +25,12 @@ class Term {
   constructor(
     readonly machine = new QueueMachine(),
     public nowMs = NOW_MS,
-    version = 5,
   ) {
-    machine.version.restore([{ active: version }]);
     machine.types.declare({ name: "send", external: true });
     const now = (): number => this.nowMs;
     this.workers = new WorkerDirectory(1_000, nowMs, 0);
     this.#roster = new WorkerRoster({
       ...{ workers: this.workers, workerTable: machine.workers, table: machine.table, now },
-      version: () => version,
       proposer: {
         command: (kind) => {
           machine.workers.apply({ atMs: now(), commands: [{ kind }] });
@@ -86,20 +83,16 @@ describe("tasks without a worker", () => {
     expect(await term.isReportedAfter(0)).toBe(true);
   });
 
-  test.each([
-    [4, []],
-    [5, [Departure.MISSING]],
-  ])(
-    "are not reported while workers reconnect after an outage, in mesh version %i",
-    async (version, departures) => {
-      const { machine } = await new Term(undefined, NOW_MS, version).attach();
-      const term = new Term(machine, NOW_MS + 3_600_000, version);
-      expect(await term.isReportedAfter(RECONNECT_GRACE_MS - 1)).toBe(false);
-      expect(machine.workers.departed.size).toBe(0);
-      expect(await term.isReportedAfter(60_000)).toBe(true);
-      expect(machine.workers.toSnapshot().map(({ departure }) => departure)).toEqual(departures);
-    },
-  );
+  test("are not reported while workers reconnect after an outage", async () => {
+    const { machine } = await new Term().attach();
+    const term = new Term(machine, NOW_MS + 3_600_000);
+    expect(await term.isReportedAfter(RECONNECT_GRACE_MS - 1)).toBe(false);
+    expect(machine.workers.departed.size).toBe(0);
+    expect(await term.isReportedAfter(60_000)).toBe(true);
+    expect(machine.workers.toSnapshot().map(({ departure }) => departure)).toEqual([
+      Departure.MISSING,
+    ]);
+  });
 });
 
 test("a large deploy does not push a crash out of the departures", () => {

@@ -1,4 +1,5 @@
-// Tests the limits, version check and failure handling of variable calls, without a mesh.
+// Tests the limits and failure handling of variable calls, without a mesh.
+import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
 import { Metadata } from "@grpc/grpc-js";
 import { describe, expect, test } from "vitest";
 import type { WriteVariablesCommand } from "../../../../src/gen/mesh/v1/command.js";
@@ -24,7 +25,7 @@ const CONTEXT = {
 };
 
 /** A leader that commits immediately, and whose Redis cannot be read. */
-function fakeLeader({ version = 4, confirms = true } = {}) {
+function fakeLeader({ confirms = true } = {}) {
   const commands: WriteVariablesCommand[] = [];
   const verdicts = new Verdicts(() => Promise.resolve(confirms));
   const variables = new VariableWriter({
@@ -44,7 +45,7 @@ function fakeLeader({ version = 4, confirms = true } = {}) {
   });
   // Only the checks that precede a proposal are tested here.
   const transactions = new Transactions({
-    version: () => version,
+    version: () => SUPPORTED_VERSION,
     progress: { state: { kind: "in-sync" } },
     admission: { admitWrite: () => undefined },
     now: () => 0,
@@ -55,7 +56,6 @@ function fakeLeader({ version = 4, confirms = true } = {}) {
     reader: { readAtIndex: (_index, read) => read() },
     variables: { read: () => Promise.reject(new RedisUnavailable("it is down")) },
     waitForAcknowledged: () => Promise.resolve(0),
-    version: () => version,
     now: () => 0,
   });
   return {
@@ -143,15 +143,8 @@ test("a write is outcome_unknown if Redis does not confirm it, or the read after
   });
 });
 
-test("transactions and queries need mesh version 5", async () => {
-  const { transact, query } = fakeLeader({ version: 4 });
-
-  await expect(transact({})).rejects.toMatchObject({ code: "not_upgraded" });
-  await expect(query()).rejects.toMatchObject({ code: "not_upgraded" });
-});
-
 test("an invalid call of Transact names its field", async () => {
-  const { transact } = fakeLeader({ version: 5 });
+  const { transact } = fakeLeader();
   const large = transaction("mail", times(41, changes.publish("x".repeat(MIB))));
 
   for (const [field, fields] of [

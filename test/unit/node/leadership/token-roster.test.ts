@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { ChangeTokensCommand } from "../../../../src/gen/mesh/v1/command.js";
 import { Token } from "../../../../src/gen/mesh/v1/token.js";
-import { type Change, TokenRoster } from "../../../../src/node/leadership/token-roster.js";
+import { type Change, TokenRoster } from "../../../../src/node/leadership/tokens/token-roster.js";
 import { TokenTable } from "../../../../src/queue/state/token-table.js";
 
 const TOKEN = { ...Token.decode(new Uint8Array()), id: "0123456789ab" };
@@ -9,8 +9,8 @@ const TOKEN = { ...Token.decode(new Uint8Array()), id: "0123456789ab" };
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => vi.useRealTimers());
 
-function leaderOf(table: TokenTable, version = 7): TokenRoster {
-  return new TokenRoster({ table, memberIds: () => ["n1"], version: () => version });
+function leaderOf(table: TokenTable): TokenRoster {
+  return new TokenRoster({ table, memberIds: () => ["n1"] });
 }
 
 function commit(table: TokenTable, index: number, change: Change | undefined): void {
@@ -54,15 +54,4 @@ test("a new leader keeps an added token until it has seen the gateway's file", (
   expect(roster.filedTokens()).toBeUndefined();
   roster.record({ follower: "gateway", fileTokens: [TOKEN] });
   expect(roster.filedTokens()).toEqual({ filedIds: [TOKEN.id] });
-});
-
-test("no gateway is logged while a node of an older release could read the log", () => {
-  const roster = leaderOf(new TokenTable(), 6);
-
-  roster.record({ follower: "gateway", fileTokens: [] });
-
-  expect([roster.expectedFollowers(), roster.gatewayChanges()]).toEqual([
-    ["n1", "gateway"],
-    undefined,
-  ]);
 });

@@ -3,12 +3,11 @@ import { expect, test } from "vitest";
 import { LineLimiter, sanitizeReport } from "../../../../src/node/relay/report-limits.js";
 import { taskReport } from "../../../support/queue-fixtures.js";
 
-const MAX_BYTES = 1_048_576;
 const NOW_MS = Date.now();
 const line = { atMs: NOW_MS, attempt: 1, level: "info", message: "done", fields: "" };
 
 function outcomeOf(result: string) {
-  return sanitizeReport(taskReport("a", 7, { $case: "result", value: result }), MAX_BYTES).outcome;
+  return sanitizeReport(taskReport("a", 7, { $case: "result", value: result })).outcome;
 }
 
 test("a valid JSON result is passed on unchanged", () => {
@@ -18,7 +17,7 @@ test("a valid JSON result is passed on unchanged", () => {
 test.each([
   ["no JSON", "sent", /result /],
   ["empty", "", /result /],
-  ["too large", `"${"x".repeat(1_048_576)}"`, /has 1048578 bytes of JSON/],
+  ["too large", `"${"x".repeat(16_777_216)}"`, /has 16777218 bytes of JSON/],
   ["nested too deeply", "[".repeat(101) + "]".repeat(101), /nested more than 100 levels/],
 ])("a result that is %s fails the task without a retry", (_, text, message) => {
   expect(outcomeOf(text)).toMatchObject({
@@ -30,7 +29,7 @@ test.each([
 test("a report without an outcome fails the attempt", () => {
   const report = { ...taskReport("a", 7), outcome: undefined };
 
-  expect(sanitizeReport(report, MAX_BYTES).outcome).toMatchObject({ value: { retryable: true } });
+  expect(sanitizeReport(report).outcome).toMatchObject({ value: { retryable: true } });
 });
 
 test("a failure's text and retry delay are clamped to their limits", () => {
@@ -38,7 +37,7 @@ test("a failure's text and retry delay are clamped to their limits", () => {
   const error = { name: text, message: text, stack: text };
   const value = { error, retryable: true, timedOut: false, retryAfterMs: 1e15 };
 
-  const { outcome } = sanitizeReport(taskReport("a", 7, { $case: "failure", value }), MAX_BYTES);
+  const { outcome } = sanitizeReport(taskReport("a", 7, { $case: "failure", value }));
 
   if (outcome?.$case !== "failure") throw new Error("expected a failure");
   expect(JSON.stringify(outcome.value).length).toBeLessThan(13_000);
@@ -55,7 +54,7 @@ test("the causes of a failure are limited in number, length and depth", () => {
     timedOut: false,
   };
 
-  const { outcome } = sanitizeReport(taskReport("a", 7, { $case: "failure", value }), MAX_BYTES);
+  const { outcome } = sanitizeReport(taskReport("a", 7, { $case: "failure", value }));
 
   if (outcome?.$case !== "failure") throw new Error("expected a failure");
   expect(JSON.stringify(outcome.value).length).toBeLessThan(14_000);

@@ -1,7 +1,7 @@
 // Tests how configured queue limits interact with limits set at run time.
 import { expect, test } from "vitest";
 import type { QueueLimits } from "../../../../src/gen/mesh/v1/queue.js";
-import { configuredChanges, QueueControls } from "../../../../src/queue/controls/queue-controls.js";
+import { configuredChanges } from "../../../../src/queue/controls/queue-controls.js";
 import { NO_LIMITS, QueueTable } from "../../../../src/queue/state/queue-table.js";
 import { NOW_MS } from "../../../support/queue-fixtures.js";
 
@@ -60,18 +60,9 @@ test("a queue removed from the configuration loses its limits, unless they were 
 
 const perKey = { concurrency: 2, rate: undefined, ordered: false };
 
-test("workerWaitMs waits for mesh version 5", () => {
+test("a configured workerWaitMs is proposed once", () => {
   const table = new QueueTable();
   const mail = { ...limits(3), workerWaitMs: 1_000 };
-  for (const change of configuredChanges(table, new Map([["mail", mail]]), 4))
-    table.configure(change, NOW_MS);
-  expect(table.limitsOf("mail")).toEqual(limits(3));
-  const controls = new QueueControls(
-    table,
-    { run: () => expect.fail(), reject: () => expect.fail() },
-    () => 4,
-  );
-  expect(() => controls.setLimits(undefined, "mail", mail)).toThrow("requires mesh version 5");
 
   applyConfig(table, { mail });
   expect(table.limitsOf("mail")).toEqual(mail);

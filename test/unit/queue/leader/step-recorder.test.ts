@@ -28,7 +28,6 @@ function recorderWith(
     verdicts,
     table,
     startIndex: 1,
-    version: () => 6,
     flowControl: new FlowController({ monotonicMs: () => 0, redisLagMs: () => 0 }),
     committedLog: { appliedIndex: () => 1 },
     admission: { admitWrite: () => undefined },
@@ -89,7 +88,7 @@ describe("a step is acknowledged without Redis", () => {
 
   test("unless the task may exceed its limit once the values are encrypted", async () => {
     const recorder = recorderWith(undefined, seenFromStart);
-    const value = JSON.stringify("x".repeat(1_000_000));
+    const value = JSON.stringify("x".repeat(8_000_000));
     const large = () => ({ steps: [{ ...STEP, value }], queues: [] });
     for (let count = 0; count < 4; count += 1) await recorder.record(large());
     await expect(recorder.record(large())).rejects.toMatchObject(outcomeUnknown);
@@ -119,30 +118,25 @@ test("the writes in flight are limited in size", async () => {
 });
 
 test.each([
-  [5, "ok", "1", "not_upgraded", "eventId requires mesh version 6"],
-  [6, "ok", "", "invalid_field", "eventId"],
-  [6, "😀".repeat(126), "1", "invalid_field", "at most 250"],
-  [6, "taskmesh:wake:1", "1", "invalid_field", "not start with"],
-])(
-  "an event ID that cannot be honored is rejected (%#)",
-  async (version, name, eventId, code, text) => {
-    const sent = recorderWith("stored", { version: () => version }).sendEvent({
-      ...EVENT,
-      name,
-      eventId,
-    });
-    await expect(sent).rejects.toMatchObject({ code });
-    await expect(sent).rejects.toThrow(text);
-  },
-);
+  ["ok", "", "invalid_field", "eventId"],
+  ["😀".repeat(126), "1", "invalid_field", "at most 250"],
+  ["taskmesh:wake:1", "1", "invalid_field", "not start with"],
+])("an event ID that cannot be honored is rejected (%#)", async (name, eventId, code, text) => {
+  const sent = recorderWith("stored").sendEvent({
+    ...EVENT,
+    name,
+    eventId,
+  });
+  await expect(sent).rejects.toMatchObject({ code });
+  await expect(sent).rejects.toThrow(text);
+});
 
 test.each([
-  [6, "taskmesh:undoable:1:1:x", "not_upgraded"],
-  [7, "taskmesh:undoable:1:1:x", undefined],
-  [7, "x", "invalid_field"],
-])("version %i: an undoable marker named %s", async (version, name, code) => {
+  ["taskmesh:undoable:1:1:x", undefined],
+  ["x", "invalid_field"],
+])("an undoable marker named %s", async (name, code) => {
   const steps = [{ ...STEP, kind: StepKind.UNDOABLE, name }];
-  const [error] = await recorderWith("stored", { version: () => version }).record({
+  const [error] = await recorderWith("stored").record({
     ...REQUEST,
     steps,
   });

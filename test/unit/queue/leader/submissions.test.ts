@@ -15,7 +15,6 @@ import { RedisUnavailable } from "../../../../src/queue/redis/errors.js";
 import { resendKeys } from "../../../../src/queue/redis/keys.js";
 import { FlowController } from "../../../../src/queue/leader/requests/flow-controller.js";
 import { Submissions } from "../../../../src/queue/leader/requests/submissions.js";
-import { submissionsLeader } from "../../../support/submissions-leader.js";
 import { taskFromLog } from "../../../../src/queue/task/task-from-log.js";
 import {
   BACKOFF,
@@ -410,12 +409,4 @@ test.each([
   await commit();
 
   expect(await results).toEqual([expected]);
-});
-
-test("an atomic batch requires mesh version 5", async () => {
-  const request = { items: [submission({})], resend: false, atomic: true };
-  await expect(submissionsLeader("", 4).submit(request)).rejects.toMatchObject({
-    code: "not_upgraded",
-    field: "atomic",
-  });
 });

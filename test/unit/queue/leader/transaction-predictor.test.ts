@@ -55,14 +55,12 @@ class Leader {
   readonly pending: PendingTask[] = [];
   readonly closedQueues = new Set<string>();
   hasBacklog = true;
-  version = 6;
   index = FIRST_INDEX;
   /** The entry that Redis had applied when the keys were probed. */
   probedIndex = FIRST_INDEX;
   readonly predictor = new TransactionPredictor({
     pending: { add: (task) => void this.pending.push(task), hasListedTask: () => this.hasBacklog },
     gates: this,
-    version: () => this.version,
   });
 
   constructor() {
@@ -160,7 +158,6 @@ describe("a numbered addition", () => {
   test.for<[string, (leader: Leader) => unknown]>([
     ["a task has taken one of its IDs", logging(nativeSubmission(numberedTaskId(PREFIX, 2)))],
     ["an operation may have changed its counter", logging(command("operate"))],
-    ["the mesh has version 5", (leader) => (leader.version = 5)],
   ])("is not predicted if %s", ([, disturb]) => {
     const leader = new Leader();
     disturb(leader);

@@ -49,30 +49,22 @@ test("the least recently declared type is evicted, unless it replaced an example
   ]);
 });
 
-test.for([
-  { version: SUPPORTED_VERSION, evicted: "jobs:q0", listed: 1 },
-  { version: 7, evicted: "report", listed: MAX_REMEMBERED_TYPES },
-])(
-  "in version $version, the types of many queues evict $evicted",
-  async ({ version, evicted, listed }) => {
-    const machine = new QueueMachine();
-    const recorder = recorderOf(machine, version);
-    recorder.record(workerHello(EXTERNAL_WORKER_ID, { types: ["report"], queues: ["reports"] }));
+test("the types of many queues evict each other, but no other type", async () => {
+  const machine = new QueueMachine();
+  const recorder = recorderOf(machine);
+  recorder.record(workerHello(EXTERNAL_WORKER_ID, { types: ["report"], queues: ["reports"] }));
 
-    for (let index = 0; index < MAX_REMEMBERED_TYPES; index += 1) {
-      const queue = `q${index}`;
-      await Promise.resolve();
-      recorder.record(
-        workerHello(EXTERNAL_WORKER_ID, { types: [`jobs:${queue}`], queues: [queue] }),
-      );
-    }
+  for (let index = 0; index < MAX_REMEMBERED_TYPES; index += 1) {
+    const queue = `q${index}`;
+    await Promise.resolve();
+    recorder.record(workerHello(EXTERNAL_WORKER_ID, { types: [`jobs:${queue}`], queues: [queue] }));
+  }
 
-    await expect.poll(() => recorder.names()).toHaveLength(listed);
-    expect(["report", "jobs:q0", "jobs:q1"].filter((type) => !recorder.has(type))).toEqual([
-      evicted,
-    ]);
-  },
-);
+  await expect.poll(() => recorder.names()).toHaveLength(1);
+  expect(["report", "jobs:q0", "jobs:q1"].filter((type) => !recorder.has(type))).toEqual([
+    "jobs:q0",
+  ]);
+});
 
 test("an external worker disables the example handler, but not a node's own handler", () => {
   const recorder = recorderOf(new QueueMachine());

@@ -325,7 +325,7 @@ describe("the runs of a schedule", () => {
     expect(runs().filter((run) => /^1\d\d COMPLETED/.test(run))).toHaveLength(10);
   });
 
-  test("are not recorded while older nodes may read the snapshots", () => {
+  test("are not recorded for a log of version 4", () => {
     const { machine, fire } = start(4);
     fire("a");
     expect(machine.scheduleRuns.toSnapshot()).toEqual([]);

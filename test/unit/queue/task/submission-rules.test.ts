@@ -153,17 +153,15 @@ describe("the outcome of an attempt", () => {
     });
   });
 
-  test.each([
-    [6, { $case: "dead" }],
-    [7, { $case: "retry", value: { resetsAttempts: true } }],
-  ])("version %i: a last attempt fails and asks to reset the count", (version, outcome) => {
+  test("a last attempt that asks to reset the count is retried", () => {
+    const outcome = { $case: "retry", value: { resetsAttempts: true } };
     const running = runningTask("a", 7, { attempt: 3, maxAttempts: 3 });
     const report = taskReport("a", 7, {
       $case: "failure",
       value: { ...failure, resetsAttempts: true },
     });
 
-    expect(endingOf(running, report, { ...rules, version })).toMatchObject({ finish: { outcome } });
+    expect(endingOf(running, report, rules)).toMatchObject({ finish: { outcome } });
   });
 
   test("a diverged replay starts no rollback", () => {
@@ -257,14 +255,10 @@ describe("the outcome of an attempt", () => {
     expect([lost(0), lost(1), lost(2)]).toEqual(["LOST", "LOST", "dead"]);
   });
 
-  test("the loss limit applies to a BullMQ job once its worker cannot count the stalls", () => {
-    const lost = (losses: number, workerLabels?: string[]) => {
-      const running = runningTask("a", 7, { losses, type: "bullmq:mail" });
-      return outcomeOf(endingOfLoss(running, "gone", { ...rules, workerLabels }, RESTARTED));
-    };
+  test("the loss limit does not apply to a BullMQ job, whose worker counts its stalls", () => {
+    const running = runningTask("a", 7, { losses: 99, type: "bullmq:mail" });
 
-    expect([lost(19, []), lost(20, [])]).toEqual(["LOST", "dead"]);
-    expect([lost(99, ["bullmq-counts-stalls"]), lost(99)]).toEqual(["LOST", "LOST"]);
+    expect(outcomeOf(endingOfLoss(running, "gone", rules, RESTARTED))).toBe("LOST");
   });
 
   test("an expired lease on a live process does not count as a node loss", () => {

@@ -4,14 +4,13 @@
 -- example on a denied command, a key of the wrong type or a bug. A script therefore first marks the data as
 -- invalid, with "-1 0 <previous index> <mesh>", and writes the new position last. If it fails in between, the
 -- next leader finds the marker and restores Redis.
--- Leading zeros in <layout> mean that the writer maintains the ledger. Release 0.4 writes one, and omits NOTICED from
--- the ledger. Older releases write none. All ignore further zeros. A separate key could be evicted with the data.
+-- Two leading zeros in <layout> mean that the ledger is maintained. A separate key could be evicted with the data.
 --- @uses keys.lua: KEY
 --- @uses ledger.lua: ledger
 --- @defines PARTIALLY_UPDATED, position
 
 local PARTIALLY_UPDATED = "-1"
-local position = { index = "0", term = "0", last = "-", mesh = "-", ledger_marks = "" }
+local position = { index = "0", term = "0", last = "-", mesh = "-", has_ledger = false }
 
 -- Reads the position for `owner`, which is "<mesh ID> <superseded IDs> …", or "-" for any mesh. A superseded
 -- mesh's data counts as PARTIALLY_UPDATED, because its log has diverged. Returns an error reply if the keys hold
@@ -25,7 +24,7 @@ function position.open(owner)
     local index, term, last, found, layout = string.match(text, "^(%-?%d+) ?(%d*) ?([%d-]*) ?(%S*) ?(%d*)$")
     if (tonumber(layout) or 0) > STATE_LAYOUT then return redis.error_reply("LATERLAYOUT " .. layout) end
     position.index, position.term = index or PARTIALLY_UPDATED, term or "0"
-    position.ledger_marks = string.match(layout or "", "^0*")
+    position.has_ledger = string.sub(layout or "", 1, 2) == "00"
     if last and last ~= "" then position.last = last end
     if found and found ~= "" then position.mesh = found end
   end

@@ -151,7 +151,10 @@ function children.count_in(entry, id, status, delta, child_id)
   if
     not awaits_children(parent)
     or parent.suspension[SUSPENSION.FOR_CHILDREN] == RELATIVES.BLOCKING_CHILDREN
-    or (has_open(parent_family) and not (delta > 0 and entry[ENTRY.VERSION] >= 7 and awaits_child(parent, child_id)))
+    or (
+      has_open(parent_family)
+      and not (delta > 0 and entry[ENTRY.VERSION] >= RULE.CHILD_EVENTS and awaits_child(parent, child_id))
+    )
   then
     return touch(entry, id)
   end

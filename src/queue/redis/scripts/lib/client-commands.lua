@@ -125,7 +125,7 @@ local function first_position(entry, id, name, digest)
   for _, found in ipairs(positions) do
     if found then first = math.min(first or math.huge, tonumber(found)) end
   end
-  if entry[ENTRY.VERSION] < 6 or not steps.is_workflow(id) then return first end
+  if entry[ENTRY.VERSION] < RULE.NESTED_STEPS or not steps.is_workflow(id) then return first end
   for at = 1, first or steps.count(id) do
     local record = steps.record_at(id, at)
     local step = string.gsub(record[STEP.NAME], "^taskmesh:failed:1:", "")
@@ -150,8 +150,8 @@ local function discard_steps(entry, id, from)
       if
         kind == STEP_KIND.EVENT
         or kind == STEP_KIND.LINK
-        or (entry[ENTRY.VERSION] >= 6 and steps.marker_kind(record) == "notice")
-        or (entry[ENTRY.VERSION] >= 7 and steps.marker_kind(record) == "undone")
+        or (entry[ENTRY.VERSION] >= RULE.KEPT_NOTICES and steps.marker_kind(record) == "notice")
+        or (entry[ENTRY.VERSION] >= RULE.UNDOS and steps.marker_kind(record) == "undone")
         or at == closing_position
       then
         kept[#kept + 1] = record
@@ -201,7 +201,7 @@ local function retry(entry, command)
       and run_at > entry[ENTRY.AT_MS]
       and state[HISTORY] == ""
       and (
-        entry[ENTRY.VERSION] >= 5
+        entry[ENTRY.VERSION] >= RULE.KEPT_DELAYS
         or ((keeps_delays or i > #command[CLIENT_COMMAND.ITEMS]) and family_of(state, true)[FAMILY.BY_ANCESTOR] == 1)
       )
     local cut = step and first_position(entry, id, step, digest)
@@ -309,7 +309,9 @@ local function operate(entry, command)
     CLIENT_COMMAND { KIND = command[OPERATE.INNER_KIND], ITEMS = ids, ARGUMENT = command[OPERATE.ARGUMENT] }
   )
   local response = outcome_of(ids, changed, status)
-  if entry[ENTRY.VERSION] >= 6 and #ids == 1 and #changed == 0 then response[RESPONSE.REJECTION] = rejection end
+  if entry[ENTRY.VERSION] >= RULE.REJECTION_REASONS and #ids == 1 and #changed == 0 then
+    response[RESPONSE.REJECTION] = rejection
+  end
   if rollback_count then
     response[RESPONSE.REJECTION], response[RESPONSE.ROLLBACKS] = false, rollback_count
   end

@@ -51,7 +51,6 @@ do
       end
     end
     tallies, audit_tallies = {}, {}
-    -- An audit of an older release has a TTL instead of a deadline.
     local deadline_ms = audited_sequence and tonumber(redis.call("HGET", KEY.COUNTING, "deadline_ms"))
     if deadline_ms and deadline_ms <= clock_ms() then
       redis.call("UNLINK", KEY.COUNTING, KEY.COUNTED)

@@ -14,7 +14,7 @@ local STAGE = {
   SCHEDULED = 5,
   DEAD = 6,
   CANCELLED = 7,
-  COMPLETED = 7.5, -- older releases share the record, so the other stages keep their numbers
+  COMPLETED = 7.5, -- the nodes of two releases can share the record, so a stage keeps its number
   IMAGES = 8,
   END = 9,
 }
@@ -61,8 +61,7 @@ end
 -- Saves the dump's counters. Ends the dump if its lease has expired or it needs too much memory.
 local function close_dump()
   if not dump then return end
-  -- A dump that release 0.2 began below mesh version 4 has a TTL instead of a deadline.
-  if (dump.deadline_ms or math.huge) <= clock_ms() or dump.bytes > dump.max_bytes then
+  if (dump.deadline_ms or 0) <= clock_ms() or dump.bytes > dump.max_bytes then
     redis.call("UNLINK", KEY.DUMP, KEY.DUMP_IMAGES, KEY.DUMP_DATA, KEY.DUMP_KEYS)
   elseif is_dump_changed then
     redis.call("HSET", KEY.DUMP, "images", dump.images, "keys", dump.keys, "bytes", dump.bytes)

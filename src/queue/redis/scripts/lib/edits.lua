@@ -125,12 +125,12 @@ setmetatable(edits, {
       if not state then return REJECTION.NO_TASK end
       if is_finished(state) then return REJECTION.FINISHED end
       -- A follow-up would run last, with older data.
-      local debounce = has_data and entry[ENTRY.VERSION] >= 5 and options_of(state)[OPTION.DEBOUNCE]
+      local debounce = has_data and entry[ENTRY.VERSION] >= RULE.DATA_AGE and options_of(state)[OPTION.DEBOUNCE]
       if debounce and edits.newest_of(debounce[DEBOUNCE.KEY]) ~= id then return REJECTION.HAS_FOLLOW_UP end
       if state[STATUS] == RUNNING then return REJECTION.RUNNING end
       if run_at >= 0 and state.suspension and has_waits(state.suspension) then return REJECTION.SUSPENDED end
       edits.redefine(entry, id, source, has_data, data_position, priority)
-      if has_data and entry[ENTRY.VERSION] >= 5 and is_bullmq_job(state) then
+      if has_data and entry[ENTRY.VERSION] >= RULE.EDITED_JOB_DATA and is_bullmq_job(state) then
         -- The data that a BullMQ job stored while it was active would hide the edit. See contract/jobs.ts.
         local key = VARIABLE_MARK .. queue_of(state[LANE]) .. VARIABLE_MARK .. id .. VARIABLE_MARK .. "job/data"
         if variable_of(key, entry[ENTRY.AT_MS]) then delete_key(key) end
@@ -172,7 +172,7 @@ setmetatable(edits, {
       local state = newest and tasks[newest]
       if not state or state[FENCE] ~= 0 then
         options[OPTION.CANCEL_ON_FAILURE], options[OPTION.WAITS] = 0, { newest }
-        if entry[ENTRY.VERSION] >= 5 then
+        if entry[ENTRY.VERSION] >= RULE.DATA_AGE then
           supersede(entry, key)
           options[OPTION.DEBOUNCE][DEBOUNCE.DATA_AGE] = DATA_AGE.NEWEST
         end

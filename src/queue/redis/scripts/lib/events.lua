@@ -31,7 +31,7 @@ local record_change, record_notice, append_events
 do
   local records, record, remaining = {}, nil, 0
   local RECORD_OVERHEAD_BYTES = 128 -- its ID, and its member of LARGE_EVENTS
-  local MAX_RESULT_BYTES = 1572864 -- holds an encrypted result from before mesh version 8
+  local MAX_RESULT_BYTES = 1572864 -- holds an encrypted result of 1 MiB
   local ended_attempts, all_details = {}, {} -- by record number
   local large_results = {} -- of the current entry
   local byte, sub = string.byte, string.sub

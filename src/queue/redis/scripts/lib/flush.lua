@@ -160,7 +160,7 @@ do
       elseif before == status then
         unindex_finished(id, state, status)
       end
-      -- An older release finds awaited tasks in SETTLING.
+      -- Awaited tasks are in SETTLING instead.
       if held and status == COMPLETED and not is_awaited(state) then
         add(adds[KEY.HELD], sequence, id)
       elseif before == COMPLETED then

@@ -7,11 +7,11 @@
 --   wait for the end of the script, because the events that it has appended by then would outlive the rebuild.
 -- scrub.lua finds the losses that nothing reads.
 --
--- Older releases do not maintain the ledger. It is valid only if the applied position says so; see applied.lua.
+-- The ledger is valid only if the applied position says so; see applied.lua.
 --- @uses keys.lua: KEY, PREFIX
 --- @defines IS_COMPLETE, ledger
 
--- A member of LEDGER. Its score is 1 if every key is listed, and 0 until scrub.lua has added those of an older release.
+-- A member of LEDGER. Its score is 1 if every key is listed, and 0 while old-redis.lua is adding them.
 local IS_COMPLETE = "complete"
 -- A script that inspects or repairs damage clears `guards_reads`. `unchecked` skips the wrapper, for a key that
 -- has no guard or a read that affects no result.
@@ -71,25 +71,18 @@ do
   function ledger.is_valid()
     if is_valid ~= nil then return is_valid end
     ledger.position = call("GET", KEY.APPLIED)
-    local marks = match(ledger.position or "", "^[1-9]%d* %S+ %S+ %S+ (0+)%d+$")
-    if not marks and (match(ledger.position or "", "^%-") or call("EXISTS", KEY.RESTORING) == 1) then
+    is_valid = match(ledger.position or "", "^[1-9]%d* %S+ %S+ %S+ 00%d+$") ~= nil
+    if not is_valid and (match(ledger.position or "", "^%-") or call("EXISTS", KEY.RESTORING) == 1) then
       error("REBUILDING<>")
     end
-    if marks == "0" then measures.noticed = nil end
-    is_valid = marks ~= nil
     return is_valid
   end
 
-  -- Takes the ledger over from the last writer, before entries are applied.
+  -- Call it before entries are applied.
   local is_applying = false
-  function ledger.open(marks, is_empty)
+  function ledger.open(is_new)
     is_applying, is_valid = true, true
-    if marks == "" then
-      ledger.reset(is_empty)
-    elseif marks == "0" then
-      call("ZREM", KEY.LEDGER, KEY.NOTICED)
-      ledger.adopt(KEY.NOTICED)
-    end
+    if is_new then ledger.reset(true) end
   end
 
   -- Marks Redis as partially updated (see applied.lua), which stops snapshots and makes the leader rebuild it.
@@ -128,8 +121,7 @@ do
 
   -- Checks the keys whose members are in `set`. Most are new, which one command can rule out.
   local function check_listed(set, members, key_prefix)
-    -- An ACL that was written for an older release may deny ZMSCORE.
-    local scores = redis.pcall("ZMSCORE", set, unpack(members))
+    local scores = call("ZMSCORE", set, unpack(members))
     for i = 1, #members do
       if scores[i] ~= false then check(key_prefix .. members[i]) end
     end

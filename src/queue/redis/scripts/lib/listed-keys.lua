@@ -1,4 +1,4 @@
--- Since mesh version 8, a listed task whose unique key is scoped to its queue and ends with its external ID is one field
+-- A listed task whose unique key is scoped to its queue and ends with its external ID is one field
 -- of LISTED_KEYS. Otherwise each job with an ID would take a string, a sorted set and their members of the ledger. The
 -- task's options then have no key, so it is in neither UNIQUE nor KEYED.
 --

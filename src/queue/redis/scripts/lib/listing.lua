@@ -3,7 +3,7 @@
 --   LISTED  <queue> \0 <sort key> <task ID>
 --           \1 <sequence of a parent> \1 <ID of a child that blocks it>
 -- A sort key is the digit of a mesh.v1.TaskState, followed by the place of a pending task, or by a time and a tick.
--- Since mesh version 8, the listing of a pending task stores only the digit, because it has the place anyway.
+-- The listing of a pending task stores only the digit, because it has the place anyway.
 -- For a task on a separate list, ":<list>:" follows the digit. It sorts after the default list, which continues with digits.
 --- @uses state.lua: queue_of
 --- @defines TASK_ID_LENGTH, listings
@@ -76,7 +76,8 @@ function listings.update(entry, state)
   local digit = status == PENDING and STATE_DIGIT.PENDING or listings.state_of(state)
   local at_ms = state[status == SCHEDULED and RUN_AT or status == RUNNING and STARTED_AT or FINISHED_AT]
   if status == PENDING then
-    listing[LISTING.SORT_KEY] = entry[ENTRY.VERSION] >= 8 and digit or digit .. listing[LISTING.PLACE]
+    listing[LISTING.SORT_KEY] = entry[ENTRY.VERSION] >= RULE.COMPACT_LISTINGS and digit
+      or digit .. listing[LISTING.PLACE]
   elseif
     digit ~= state.previous or string.find(listing[LISTING.SORT_KEY], string.format("%014d", at_ms), 2, true) ~= 2
   then

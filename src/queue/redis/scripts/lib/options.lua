@@ -203,7 +203,7 @@ local function index_options(id, state, before)
   local key, was_unfinished = options[OPTION.UNIQUE_KEY], before and not FINISHED_INDEX[before]
   local debouncing, keyed =
     options[OPTION.DEBOUNCE] and KEY.DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY], keyed_index(options)
-  -- A task from an earlier release is indexed when it finishes.
+  -- A task may be missing from this index until it finishes; see old-redis.ts.
   if keyed and (not before or is_finished(state)) then redis.call("ZADD", keyed, state[SEQUENCE], id) end
   if is_finished(state) then
     if debouncing and state[STATUS] ~= COMPLETED and options[OPTION.DEBOUNCE][DEBOUNCE.DATA_AGE] == DATA_AGE.NEWEST then

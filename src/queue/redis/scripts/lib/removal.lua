@@ -56,7 +56,7 @@ end
 -- The tasks must be loaded and finished. A restore that replaces a task passes no entry, and has already loaded the
 -- task's variables.
 local function remove_tasks(ids, entry)
-  if entry and entry[ENTRY.VERSION] >= 5 then remember_ids(ids, entry[ENTRY.AT_MS]) end
+  if entry and entry[ENTRY.VERSION] >= RULE.REMEMBERED_IDS then remember_ids(ids, entry[ENTRY.AT_MS]) end
   local removes = argument_lists()
   for _, id in ipairs(ids) do
     local options = shared_options[tasks[id][OPTIONS]]

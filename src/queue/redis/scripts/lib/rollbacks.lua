@@ -35,8 +35,8 @@ function rollbacks.begin(entry, id, status)
   }
   set_rollback(state, options, rollback)
   state[ATTEMPTS], state[LOSSES], state[LAPSES], state[FINISHED_AT] = 0, 0, 0, 0
-  -- The rollback must stop the invoked children, which an older SDK names only in its suspension.
-  if state.suspension and entry[ENTRY.VERSION] >= 8 then
+  -- The rollback must stop the invoked children, which a stored task may name only in its suspension.
+  if state.suspension and entry[ENTRY.VERSION] >= RULE.INVOKED_BY_SUSPENSION then
     for _, event in ipairs(state.suspension[SUSPENSION.FOR_EVENTS]) do
       local child_id = string.match(event, "^taskmesh:child:(.+)")
       if child_id then steps.append_marker(entry, id, "invoked", child_id) end

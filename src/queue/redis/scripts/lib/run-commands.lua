@@ -61,7 +61,9 @@ local function submit(entry, command)
       -- If eviction has left little else, the log is replayed as into an empty Redis, and meets what remains.
       if stored_status[id] and not redis.call("ZSCORE", KEY.ALL, id) then ledger.fail(KEY.ALL) end
       resolved_ids[id] = existing
-      local records_key = key ~= "" and not repeated and (unique == "" or entry[ENTRY.VERSION] >= 5)
+      local records_key = key ~= ""
+        and not repeated
+        and (unique == "" or entry[ENTRY.VERSION] >= RULE.KEYS_OF_DUPLICATES)
       if records_key then store_key(key, existing, at_ms, until_ms) end
       if not command[INNER_SUBMIT.ON_CREATED] then
         report(entry, OUTCOME.DUPLICATES, DUPLICATE { ID = id, EXISTING_ID = existing })

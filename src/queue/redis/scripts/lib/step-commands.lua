@@ -4,6 +4,7 @@
 --- @uses dependencies.lua: terminate
 --- @uses family.lua: children, release_key, rollbacks
 --- @uses keys.lua: KEY
+--- @uses old-step-limits.lua: old_step_limits
 --- @uses options.lua: family_of, has_open_children, has_open_descendants, rollback_phase
 --- @uses outcome.lua: mark_changed, report, resume
 --- @uses state.lua: has_fence
@@ -21,30 +22,13 @@ local LIMITS = USAGE {
   RESERVED_EVENTS = LIMIT.RESERVED_EVENTS,
   RESERVED_EVENT_BYTES = LIMIT.RESERVED_EVENT_BYTES,
 }
-local LIMITS_BEFORE_VERSION_8 = USAGE {
-  STEPS = 10000,
-  STEP_BYTES = 8388608,
-  EVENTS = 10000,
-  EVENT_BYTES = 8388608,
-  RESERVED_STEPS = 40000,
-  RESERVED_STEP_BYTES = 16777216,
-  RESERVED_EVENTS = 40000,
-  RESERVED_EVENT_BYTES = 8388608,
-}
-local LIMITS_BEFORE_VERSION_6 = USAGE {
-  STEPS = 10000,
-  STEP_BYTES = 8388608,
-  EVENTS = 1000,
-  EVENT_BYTES = 4194304,
-  RESERVED_STEPS = 40000,
-  RESERVED_STEP_BYTES = 16777216,
-  RESERVED_EVENTS = 40000,
-  RESERVED_EVENT_BYTES = 8388608,
-}
 
 local function store_record(entry, id, record)
-  local version = entry[ENTRY.VERSION]
-  local limits = version >= 8 and LIMITS or version >= 6 and LIMITS_BEFORE_VERSION_8 or LIMITS_BEFORE_VERSION_6
+  local limits = LIMITS
+  if entry[ENTRY.VERSION] < RULE.LARGE_STEPS then
+    --- @include "old-step-limits.lua"
+    limits = old_step_limits(entry)
+  end
   local usage = steps.usage(id)
   local at = steps.charge(usage, record)
   if usage[at + TALLY.COUNT] > limits[at + TALLY.COUNT] or usage[at + TALLY.BYTES] > limits[at + TALLY.BYTES] then
@@ -118,7 +102,7 @@ local function write_step(entry, id, fence, kind, name, duration, value, event_i
     RESERVED = reserved,
   }
   local verdict = store_record(entry, id, record)
-  local is_undoable = reserved and entry[ENTRY.VERSION] >= 7 and steps.marker_kind(record) == "undoable"
+  local is_undoable = reserved and entry[ENTRY.VERSION] >= RULE.UNDOS and steps.marker_kind(record) == "undoable"
   if is_undoable and verdict == STEP_VERDICT.STORED and not rollback_phase(state) then
     rollbacks.declare(entry, id, true)
   end
@@ -162,7 +146,7 @@ local function suspend_one(entry, id, fence, snooze_ms, for_children, sleeps, ev
     return terminate(entry, id, rollbacks.finish(entry, id))
   end
   state[ATTEMPTS], state[ERROR] = math.max(0, state[ATTEMPTS] - 1), ""
-  if resets_attempts and entry[ENTRY.VERSION] >= 7 then state[ATTEMPTS] = 0 end
+  if resets_attempts and entry[ENTRY.VERSION] >= RULE.RESET_ATTEMPTS then state[ATTEMPTS] = 0 end
   -- The run did not crash its worker. Without this reset, a long job would be marked dead after unrelated losses.
   state[LOSSES], state[LAPSES] = 0, 0
   local wake_at = wake_time(entry, id, snooze_ms, sleeps, events)
@@ -170,7 +154,9 @@ local function suspend_one(entry, id, fence, snooze_ms, for_children, sleeps, ev
   if for_children ~= 0 then
     local has_open = for_children == RELATIVES.ALL_DESCENDANTS and has_open_descendants or has_open_children
     if not has_open(family_of(state, true)) then return resume(entry, id) end
-    if entry[ENTRY.VERSION] >= 7 and children.is_any_finished(id, events) then return resume(entry, id) end
+    if entry[ENTRY.VERSION] >= RULE.CHILD_EVENTS and children.is_any_finished(id, events) then
+      return resume(entry, id)
+    end
     -- The turn of an ordered key passes only to direct children.
     if for_children == RELATIVES.ALL_DESCENDANTS then
       children.yield_keys(entry, { [FAMILY.PARENT] = id, [FAMILY.PARENT_SEQUENCE] = state[SEQUENCE] })

@@ -137,7 +137,7 @@ function steps.new_marker(entry, name)
 end
 
 -- A parent that completes drops its unfinished adopted tasks from ADOPTED, but keeps their links. A snapshot marks
--- those links in their unused duration, which older releases ignore.
+-- those links in their unused duration.
 local LINK_DURATION, DROPPED_LINK_DURATION = -1, -2
 
 -- The records up to a log index, as a snapshot stores them; "" if there are none.

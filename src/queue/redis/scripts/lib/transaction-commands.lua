@@ -278,7 +278,7 @@ changes[CHANGE_KIND.SUBMIT] = function(item, keys_until_ms, is_numbered, externa
           if list then
             state.listing[LISTING.KEY_PREFIX], state.listing[LISTING.LIST] = false, list
           end
-          if entry[ENTRY.VERSION] >= 8 then listed_keys.claim(id, state) end
+          if entry[ENTRY.VERSION] >= RULE.COMPACT_LISTINGS then listed_keys.claim(id, state) end
         end
         if placement and placement[PLACEMENT.KIND] == PLACEMENT_KIND.FINISH then
           place_finished(id, state, placement[PLACEMENT.VALUE])
@@ -499,9 +499,8 @@ local function is_predictable(counter_key, count)
   return #keys == 0 or redis.call("EXISTS", unpack(keys)) == 0
 end
 
--- A session is stored like an idempotency key: a SESSION record that ends with SESSION_CALL groups. Since mesh
--- version 7, a tab and the caller's scope follow its name. A session that began earlier is found without them, so
--- that a call which is resent across the upgrade applies once.
+-- A session is stored like an idempotency key: a SESSION record that ends with SESSION_CALL groups. A tab and
+-- the caller's scope follow its name. An old log can continue a session that began without them.
 local function find_session(key, at_ms)
   local session, unscoped_key = task_of_key(key, at_ms), string.match(key, "^(.*)\t")
   return session or unscoped_key and task_of_key(unscoped_key, at_ms)
