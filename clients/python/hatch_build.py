@@ -15,10 +15,6 @@ REWRITES = {
     # protoc rejects runtimes older than itself, but for proto3 it uses only protobuf 4's API.
     r"^from google\.protobuf import runtime_version .*\n": "",
     r"^_runtime_version\.Validate[^)]*\)\n": "",
-    # The stubs need a recent grpcio only for registered methods, which are an optimization.
-    r"(?s)^GRPC_GENERATED_VERSION = .*?^    \)\n": "",
-    r",\s+_registered_method=True": "",
-    r"^    server\.add_registered_method_handlers.*\n": "",
 }
 
 

@@ -17,8 +17,8 @@ from test_transport import TOKEN, WAIT_SECONDS, Site, eventually, http, kill, me
 
 from taskmesh import Store, TaskmeshError
 from taskmesh.gen.transaction_pb2 import Transaction
-from taskmesh.worker import Worker
 from taskmesh.worker.consumer import Consumer
+from taskmesh.worker.worker import Worker
 
 QUIET = ["--without-mingle", "--without-gossip"]
 

@@ -54,7 +54,7 @@ class FaultyMesh(SlowMesh):
     def resume(self, suspension: Any) -> None:
         for name in [one for one in suspension.events if one.startswith("taskmesh:child:")]:
             suspension.events.remove(name)
-            if self.random.random() < 0.5:  # Otherwise it waits for all, as an older mesh does.
+            if self.random.random() < 0.5:  # Otherwise it wakes later.
                 self.clock.now = max(self.clock.now, self._child_ends[name.split(":")[2]])
                 suspension.snooze_ms = 0
         super().resume(suspension)

@@ -5,11 +5,10 @@ import os
 
 from handlers import app, wait_for_file
 
-from taskmesh import prefetch
+from taskmesh.worker import prefetch
 
 __all__ = ["app"]
 
-prefetch.PERMIT_SECONDS = 600
 prefetch.START_SECONDS = float(os.environ["START_SECONDS"])
 
 if multiprocessing.parent_process() and (gate := os.environ.get("IMPORT_GATE")):

@@ -35,7 +35,7 @@ class Call:
 
 class Leader(task_grpc.TaskServiceServicer, cluster_grpc.ClusterServiceServicer):
     def __init__(self) -> None:
-        self.version, self.term, self.credit_bytes = 4, 1, None
+        self.version, self.term, self.credit_bytes = 8, 1, None
         #: The member addresses that it reports.
         self.members: list[str] = []
         self.calls: list[Call] = []

@@ -28,9 +28,9 @@ class Node(PresenceServiceServicer):
     def __init__(self):
         self.hello, self.reports, self.pings = None, {}, 0
         self.breaks_presence, self.lease_ms = False, LEASE_MS
-        self.recall_index, self.recalled_index = None, 0
+        self.recall_index = self.recalled_index = 0
         #: What each grant permits, and the recalled tasks that the latest keepalive lists.
-        self.permit, self.running, self.keepalives = None, [], 0
+        self.permit, self.running, self.keepalives = {"permit_ms": LEASE_MS}, [], 0
         #: The minimum round trip of a keepalive.
         self.delay_seconds = 0
         #: A task that arrives only after the first grant to a draining worker.

@@ -31,7 +31,7 @@ MAX_RUN_SECONDS = 300
 TIMED_MODULES = [
     module
     for name, module in sys.modules.items()
-    if re.match(r"taskmesh\.(attempt|call_record|replay|run|step|suspender|turns)", name)
+    if re.match(r"taskmesh\.(steps\.|worker\.(attempt|runners))", name)
     and vars(module).get("time") is time
 ]
 #: For each worker, the seconds that its other tasks add to an iteration of the event loop.
@@ -170,7 +170,7 @@ class Simulation:
                 patch.setattr(module, "time", SimpleNamespace(monotonic=loop.time, time=loop.time))
             patch.setattr("taskmesh.steps.plain.plain_steps.random", self.random)
             patch.setattr("taskmesh.steps.workflow.policy.random", self.random)
-            patch.setattr("taskmesh.attempt.log_failure", lambda *_: None)
+            patch.setattr("taskmesh.worker.attempt.log_failure", lambda *_: None)
             declare = self.app.workflow(step_max_attempts=3) if is_workflow else self.app.task
             return runner.run(self._until_finished(declare(handler)))
 

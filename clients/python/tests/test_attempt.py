@@ -15,7 +15,9 @@ def test_the_reported_duration_ignores_a_wall_clock_change(
     attempt = Attempt(TaskToRun(task_id="t1", fence=7), Lease(), print, print)
     attempt._started_at_ms = time.time_ns() // 1_000_000
     attempt._started_at = time.monotonic()
-    monkeypatch.setattr("taskmesh.attempt.now_ms", lambda: attempt._started_at_ms + 3_600_000)
+    monkeypatch.setattr(
+        "taskmesh.worker.attempt.now_ms", lambda: attempt._started_at_ms + 3_600_000
+    )
 
     report = attempt.create_report(result="null")
 

@@ -22,7 +22,7 @@ WINDOW_SECONDS = 5
 @pytest.fixture
 def node(monkeypatch):
     with scripted_node(monkeypatch) as node:
-        node.recall_index, node.permit = 0, {"permit_ms": 8_000}
+        node.permit = {"permit_ms": 8_000}
         yield node
 
 

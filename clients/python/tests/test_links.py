@@ -12,8 +12,9 @@ from conftest import eventually, replace_dial
 from scripted_leader import Leader
 from scripted_node import scripted_node
 
-from taskmesh import App, TimedOutError, Worker, channel
+from taskmesh import App, TimedOutError, Worker
 from taskmesh.gen import task_service_pb2 as messages
+from taskmesh.transport import channel
 from taskmesh.transport.channel import Channels, RpcError, Service
 from taskmesh.transport.http2 import MAX_STREAM_ID, PING_TIMEOUT_MESSAGE, Download
 
@@ -58,7 +59,7 @@ async def slow_link(target: str) -> AsyncIterator[tuple[str, list[object]]]:
 def test_only_an_explicit_timeout_interrupts_a_slow_transfer(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("taskmesh.app.DEFAULT_TIMEOUT_SECONDS", 3.0)
+    monkeypatch.setattr("taskmesh.client.app.DEFAULT_TIMEOUT_SECONDS", 3.0)
 
     async def fetch(app: App) -> object:
         return (await app.handle("id").ainfo()).data
@@ -86,7 +87,7 @@ def test_only_an_explicit_timeout_interrupts_a_slow_transfer(
 def test_an_upload_to_a_frozen_node_fails_on_the_ping_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("taskmesh.http2.TICK_SECONDS", 0.05)
+    monkeypatch.setattr("taskmesh.transport.http2.TICK_SECONDS", 0.05)
     request = messages.SubmitTaskRequest(data=LARGE)
 
     async def submit(address: str) -> None:
@@ -180,10 +181,10 @@ def test_calls_do_not_wait_for_a_firewalled_leader(
         return await (open_socket(address) if address == node.address else asyncio.Future())
 
     replace_dial(monkeypatch, firewall)
-    monkeypatch.setattr("taskmesh.dial.REDIAL_SECONDS", 10 * WAIT_SECONDS)
+    monkeypatch.setattr("taskmesh.transport.dial.REDIAL_SECONDS", 10 * WAIT_SECONDS)
     # Any wait for the leader's address would outlast the timeout.
     for module in ("channel", "mesh", "node"):
-        monkeypatch.setattr(f"taskmesh.{module}.CONNECT_SECONDS", 10 * WAIT_SECONDS)
+        monkeypatch.setattr(f"taskmesh.transport.{module}.CONNECT_SECONDS", 10 * WAIT_SECONDS)
 
     with closing(App(node.address, timeout=WAIT_SECONDS)) as app:
         ids = [app.submit("test", {}).id for _ in range(5)]

@@ -13,7 +13,8 @@ from conftest import replace_dial
 from scripted_leader import Leader
 from test_node_stream import Node, count_streams
 
-from taskmesh import App, channel
+from taskmesh import App
+from taskmesh.transport import channel
 from taskmesh.transport.dial import with_redial
 from taskmesh.transport.host_addresses import addresses_of, resolve_in_advance
 
@@ -51,7 +52,7 @@ def name(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeName]:
 
 @pytest.mark.parametrize("winner", [0, 1])
 def test_the_first_attempt_to_finish_is_used(winner: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("taskmesh.dial.REDIAL_SECONDS", 0.01)
+    monkeypatch.setattr("taskmesh.transport.dial.REDIAL_SECONDS", 0.01)
     attempts: list[asyncio.Future[int]] = []
 
     def attempt() -> asyncio.Future[int]:
@@ -73,7 +74,7 @@ def test_a_call_does_not_wait_for_a_stalled_attempt(monkeypatch: pytest.MonkeyPa
 
     replace_dial(monkeypatch, stalls_once)
     monkeypatch.setattr(channel, "CONNECT_SECONDS", 10 * WAIT_SECONDS)
-    monkeypatch.setattr("taskmesh.dial.REDIAL_SECONDS", 0.05)
+    monkeypatch.setattr("taskmesh.transport.dial.REDIAL_SECONDS", 0.05)
     node = Leader()
     with closing(App(node.address, timeout=WAIT_SECONDS)) as app:
         assert app.submit("test", {}).created
@@ -89,8 +90,8 @@ def test_a_worker_connects_if_that_outlasts_its_timeouts(monkeypatch: pytest.Mon
         return await open_socket(address)
 
     replace_dial(monkeypatch, slow)
-    monkeypatch.setattr("taskmesh.node_stream.MAX_TIMEOUT_SECONDS", 0.5)
-    monkeypatch.setattr("taskmesh.dial.REDIAL_SECONDS", WAIT_SECONDS)
+    monkeypatch.setattr("taskmesh.worker.node_stream.MAX_TIMEOUT_SECONDS", 0.5)
+    monkeypatch.setattr("taskmesh.transport.dial.REDIAL_SECONDS", WAIT_SECONDS)
     node = Node(iter([0.0] * 1_000))
 
     assert count_streams(f"127.0.0.1:{node.port}") > 1
@@ -110,7 +111,7 @@ def test_a_stalled_handshake_gets_only_one_spare(monkeypatch: pytest.MonkeyPatch
 
     replace_dial(monkeypatch, connects)
     monkeypatch.setattr(channel, "CONNECT_SECONDS", 1)
-    monkeypatch.setattr("taskmesh.dial.REDIAL_SECONDS", 0.01)
+    monkeypatch.setattr("taskmesh.transport.dial.REDIAL_SECONDS", 0.01)
 
     assert not asyncio.run(connect())
     assert len(dialed) == 2
@@ -127,7 +128,7 @@ def test_a_name_keeps_its_address_during_a_dns_outage(name: FakeName, fault: str
 
 
 def test_a_name_that_moves_is_followed(name: FakeName, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("taskmesh.host_addresses.FRESH_RESULT_SECONDS", WAIT_SECONDS)
+    monkeypatch.setattr("taskmesh.transport.host_addresses.FRESH_RESULT_SECONDS", WAIT_SECONDS)
     name.resolve()
     name.response = "127.0.0.2"
 

@@ -30,7 +30,6 @@ each_runner = pytest.mark.parametrize(
 @pytest.fixture
 def node(monkeypatch):
     with scripted_node(monkeypatch) as node:
-        node.recall_index = 0
         yield node
 
 
@@ -198,7 +197,6 @@ def test_tasks_wait_for_a_permit_and_only_recalled_ones_are_returned(node, start
 
 
 def test_a_task_behind_a_blocked_loop_is_recalled(node, start, tmp_path):
-    node.permit = {"permit_ms": 600_000}
     worker = start(slots=2)
     node.assign("blocker", "block_until_file", path=str(tmp_path / "done"))
     worker.wait_for_log("began blocker")
@@ -213,7 +211,6 @@ def test_a_task_behind_a_blocked_loop_is_recalled(node, start, tmp_path):
 
 
 def test_an_ordered_key_is_held_until_the_handler_returns(node, start, tmp_path):
-    node.permit = {"permit_ms": 600_000}
     worker = start(slots=2)
     done = tmp_path / "done"
     node.assign("cancelled", "wait_for_file", key="a", path=str(done))
@@ -291,16 +288,16 @@ def test_start_limits_end_with_the_permit():
     permit = Permit()
     assert permit.admit(1, now=0) is None
 
-    permit.renew(sent_at=0, now=0)
+    permit.renew(sent_at=0, now=0, seconds=0.8)
     assert [permit.admit(1, now) for now in (0, 0.75, 0.8)] == [0.1, 0.8, None]
 
 
 def test_each_recall_is_confirmed_once_its_tasks_cannot_start():
     permit = Permit()
-    permit.renew(sent_at=0, now=0)
+    permit.renew(sent_at=0, now=0, seconds=0.8)
     for index, now in ((1, 0), (2, 0.05)):
         permit.admit(index, now)
-        permit.recall(index)
+        permit.recall(index, [])
 
     assert [permit.recalled_index(now) for now in (0.09, 0.1, 0.2, 9)] == [None, 1, 2, 2]
 

@@ -31,7 +31,7 @@ def test_a_blocked_loop_returns_unstarted_tasks_without_timing_them_out(node, tm
         assert node.report("queued").handed_back == "the worker is stuck"
         assert "blocked by block_until_file" in node.hello.stuck
         worker.wait_for_log(node.hello.stuck)
-        # An older node keeps assigning.
+        # This assignment was already in flight.
         node.assign("later", "hold", seconds=0)
         assert node.report("later").handed_back == "the worker is stuck"
 
@@ -191,8 +191,8 @@ def test_presence_retries_quickly_only_during_the_reconnect_window(monkeypatch):
         presence.stop()
         presence.cover.expose(SHORT_GRACE, now)
         with monkeypatch.context() as patch, suppress(asyncio.CancelledError):
-            patch.setattr("taskmesh.presence.time", SimpleNamespace(monotonic=lambda: now))
-            patch.setattr("taskmesh.presence.asyncio", SimpleNamespace(sleep=sleep))
+            patch.setattr("taskmesh.worker.presence.time", SimpleNamespace(monotonic=lambda: now))
+            patch.setattr("taskmesh.worker.presence.asyncio", SimpleNamespace(sleep=sleep))
             await presence._keep_open(Slot(0))
 
     asyncio.run(reconnect())

@@ -377,7 +377,7 @@ def test_a_timer_in_a_thread_keeps_its_win_over_a_step_that_finished_before_the_
 
 
 def test_a_timer_ends_a_wait_in_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("taskmesh.suspender.GRACE_SECONDS", 60)
+    monkeypatch.setattr("taskmesh.steps.suspender.GRACE_SECONDS", 60)
 
     def handler() -> bool:
         ctx, pool = current_task(), ThreadPoolExecutor()
@@ -411,7 +411,7 @@ def test_a_suspension_does_not_strand_a_sibling_thread() -> None:
 def test_a_retry_does_not_depend_on_sibling_threads(
     has_fallback: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("taskmesh.suspender.GRACE_SECONDS", 0.05 if has_fallback else 60)
+    monkeypatch.setattr("taskmesh.steps.suspender.GRACE_SECONDS", 0.05 if has_fallback else 60)
     charge, has_failed = Mock(side_effect=[OSError(), "paid"]), threading.Event()
 
     def handler() -> None:

@@ -34,12 +34,12 @@ def fresh_warnings() -> None:
 
 @pytest.fixture
 def no_grace(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("taskmesh.suspender.GRACE_SECONDS", 0)
+    monkeypatch.setattr("taskmesh.steps.suspender.GRACE_SECONDS", 0)
 
 
 @pytest.fixture
 def long_grace(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("taskmesh.suspender.GRACE_SECONDS", 60)
+    monkeypatch.setattr("taskmesh.steps.suspender.GRACE_SECONDS", 60)
 
 
 def run(handler: Any, context: FakeContext | None = None) -> Any:

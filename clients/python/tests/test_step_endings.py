@@ -45,7 +45,7 @@ def test_a_stopping_worker_hands_a_task_back_between_steps(
 
 
 def test_a_finished_handler_abandons_a_hung_step(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("taskmesh.run.MAX_DRAIN_SECONDS", 0.01)
+    monkeypatch.setattr("taskmesh.steps.run.MAX_DRAIN_SECONDS", 0.01)
     started, stopped = threading.Event(), threading.Event()
 
     def hang() -> None:
@@ -64,7 +64,7 @@ def test_a_finished_handler_abandons_a_hung_step(monkeypatch: pytest.MonkeyPatch
 
 
 def test_a_finished_coroutine_cancels_a_hung_step(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("taskmesh.run.MAX_DRAIN_SECONDS", 0.01)
+    monkeypatch.setattr("taskmesh.steps.run.MAX_DRAIN_SECONDS", 0.01)
     steps = []
 
     async def handler() -> None:
@@ -135,7 +135,7 @@ def test_an_asyncio_timeout_cancels_a_step_with_options_immediately() -> None:
 def test_a_retry_waits_for_the_call_that_timed_out(
     retry: str, ordered: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("taskmesh.run.MAX_DRAIN_SECONDS", 0 if ordered else 600)
+    monkeypatch.setattr("taskmesh.steps.run.MAX_DRAIN_SECONDS", 0 if ordered else 600)
     is_awaited, events = threading.Event(), list[str]()
     has_overdue_call = Run.has_overdue_call
 

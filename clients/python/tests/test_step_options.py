@@ -80,7 +80,7 @@ def test_a_blocking_step_sees_its_timeout_which_is_replayed() -> None:
 def test_an_async_step_times_out_even_if_it_ignores_cancellation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("taskmesh.run.MAX_DRAIN_SECONDS", 0.01)
+    monkeypatch.setattr("taskmesh.steps.run.MAX_DRAIN_SECONDS", 0.01)
     cancelled = Mock()
 
     async def hang() -> None:

@@ -5,8 +5,6 @@ from graphlib import TopologicalSorter
 from importlib.util import resolve_name
 from pathlib import Path
 
-import pytest
-
 import taskmesh
 
 ROOT = Path(taskmesh.__file__).parent
@@ -50,11 +48,3 @@ def test_the_engine_knows_only_the_interface_of_the_inference() -> None:
     }
 
     assert [one for one in users if not one.startswith(inference)] == ["taskmesh.steps.link"]
-
-
-@pytest.mark.parametrize("package", ["steps", "worker"])
-def test_a_package_holds_only_exports(package: str) -> None:
-    _, *imports, exports = ast.parse((ROOT / package / "__init__.py").read_text()).body
-
-    assert {type(one) for one in imports} == {ast.ImportFrom}
-    assert ast.unparse(exports).startswith("__all__")

@@ -6,14 +6,14 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import grpc
 import pytest
 from conftest import eventually
 from scripted_leader import Leader
 
-from taskmesh import App, Handle, RefusedError, Submission, UnavailableError
+from taskmesh import App, Consumer, RefusedError, Submission, UnavailableError
 from taskmesh.gen.steps_pb2 import StepWrite
 from taskmesh.gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResult
 from taskmesh.transport.batcher import ITEM_CREDIT_BYTES, MAX_CALLS_IN_FLIGHT, Batcher
@@ -23,6 +23,7 @@ from taskmesh.transport.delivery import Delivery, current_delivery
 from taskmesh.transport.writes import outcomes_of
 
 WAIT_SECONDS = 30
+OUTDATED = "requires mesh version 8, but the mesh has version 7: upgrade and start every node"
 
 Connect = Callable[..., Connection]
 
@@ -337,8 +338,8 @@ def test_large_writes_are_spread_over_small_streams(leader: Leader, connect: Con
 def test_a_busy_stream_is_replaced(
     leader: Leader, connect: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("taskmesh.call_stream.MAX_STREAM_AGE_SECONDS", 0.5)
-    monkeypatch.setattr("taskmesh.call_stream.IDLE_SECONDS", 600)
+    monkeypatch.setattr("taskmesh.transport.call_stream.MAX_STREAM_AGE_SECONDS", 0.5)
+    monkeypatch.setattr("taskmesh.transport.call_stream.IDLE_SECONDS", 600)
     connection = connect()
 
     def submit_until_replaced() -> bool:
@@ -370,24 +371,30 @@ def test_a_routine_leader_check_queries_one_follower(
     assert (leader.cluster_queries, successor.cluster_queries) == (1, 2)
 
 
-def test_nothing_is_sent_to_a_mesh_below_version_4(leader: Leader, connect: Connect) -> None:
-    leader.version = 3
+def test_nothing_is_sent_to_an_outdated_mesh(leader: Leader, connect: Connect) -> None:
+    leader.version = 7
     connection = connect()
     connection.retry_for = 0.5
 
-    with pytest.raises(UnavailableError, match="requires mesh version 4") as raised:
+    with pytest.raises(UnavailableError, match=OUTDATED) as raised:
         connection.run(connection.submit(task()))
 
     assert (raised.value.code, leader.calls) == ("not_upgraded", [])
 
 
-def test_an_event_id_is_not_sent_to_a_mesh_that_ignores_it(
-    leader: Leader, connect: Connect
+def test_a_worker_reports_an_outdated_mesh(
+    leader: Leader, caplog: pytest.LogCaptureFixture
 ) -> None:
-    leader.version = 5
+    leader.version = 7
+    with closing(App(leader.address)) as app:
+        consumer = Consumer(app, ["default"], print, print)
+        eventually("the worker logs the reason", lambda: OUTDATED in caplog.text)
+        consumer.stop()
 
-    with pytest.raises(UnavailableError, match="event_id requires mesh version 6"):
-        Handle(connect(), "task").send_event("message", event_id="1")
+
+def test_a_preview_needs_mesh_version_9(leader: Leader) -> None:
+    with closing(App(leader.address)) as app, pytest.raises(UnavailableError, match="version 9"):
+        app.preview_many("cancel", queue="mail")
 
 
 def test_a_call_waits_for_a_mesh_that_is_starting(leader: Leader, connect: Connect) -> None:
@@ -396,7 +403,7 @@ def test_a_call_waits_for_a_mesh_that_is_starting(leader: Leader, connect: Conne
     eventually("the client asks again", lambda: leader.cluster_queries > 2)
     assert leader.calls == []
 
-    leader.version = 4
+    leader.version = 8
 
     assert responses.result(WAIT_SECONDS)[0].created
 
@@ -411,21 +418,6 @@ def test_submissions_and_steps_use_streams(leader: Leader, connect: Connect) -> 
         (item.id, True, 7) for item in items
     ]
     assert (type(rejected), rejected.code, recorded) == (RefusedError, "already_ended", None)
-
-
-@pytest.mark.parametrize(
-    ("version", "code", "call_count"), [(4, "not_upgraded", 0), (5, "outcome_unknown", 1)]
-)
-def test_an_atomic_batch_fails_at_a_node_that_ignores_the_field(
-    leader: Leader, connect: Connect, version: int, code: str, call_count: int
-) -> None:
-    leader.version = version
-    connection = connect()
-
-    with pytest.raises(UnavailableError, match="atomic") as raised:
-        connection.run(connection.submit_atomic([task(id="a")]))
-
-    assert (raised.value.code, len(leader.calls)) == (code, call_count)
 
 
 def test_a_malformed_result_leaves_the_outcome_unknown() -> None:
@@ -449,8 +441,8 @@ os.fork = fork
 
 EXIT = """
 import os, sys
-import taskmesh.call_stream
-taskmesh.call_stream.IDLE_SECONDS = 600
+import taskmesh.transport.call_stream
+taskmesh.transport.call_stream.IDLE_SECONDS = 600
 app = taskmesh.App(nodes=[sys.argv[1]])
 app.submit("test", {})
 if os.fork() == 0:

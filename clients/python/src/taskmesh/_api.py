@@ -45,8 +45,8 @@ from .task_info import (
     TaskInfo,
 )
 from .transport.tls import Tls
-from .worker import Worker
 from .worker.consumer import Consumer, HeldTask
+from .worker.worker import Worker
 
 __all__ = [
     "App",

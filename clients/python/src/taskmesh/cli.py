@@ -16,9 +16,9 @@ from .argument_secrets import mask_in_stderr
 from .client.app import App
 from .errors import TaskmeshError
 from .transport.writer import Writer
-from .worker import Worker
 from .worker.attempt_scope import flush_before_exit
 from .worker.pool_child import LOG_FORMAT
+from .worker.worker import Worker
 
 NODE_COMMAND = "taskmesh-js"
 # Signals closer together count as one: a wrapper relays the Ctrl+C that the terminal also sent here.

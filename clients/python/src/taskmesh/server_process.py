@@ -51,8 +51,6 @@ class ServerProcess:
 
     def request(self, action: str, **arguments: object) -> str:
         """Returns the action's result, which is empty if it has none."""
-        if not self.greeting.get("faults"):
-            raise RuntimeError("this server cannot inject faults; upgrade the Node.js package")
         assert self._process.stdin is not None
         with self._lock:
             self._last_request_id += 1

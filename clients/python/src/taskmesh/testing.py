@@ -18,7 +18,7 @@ from .fake_context import FakeContext, Snoozed
 from .gen.task_selection_pb2 import ChangeTasksRequest, CountTasksRequest
 from .local_mesh import LocalMesh, capture, eager
 from .server_process import START_SECONDS, ServerProcess
-from .worker import Worker
+from .worker.worker import Worker
 
 __all__ = ["FakeContext", "LocalMesh", "Snoozed", "TemporaryMesh", "capture", "eager"]
 
@@ -44,9 +44,7 @@ class TemporaryMesh:
         self, command: Sequence[str] = (), config: str | Path | None = None, *, nodes: int = 1
     ) -> None:
         check_node_count("nodes", nodes)
-        flags = ["--config", str(config)] if config else []
-        if nodes > 1:  # Older servers reject this flag.
-            flags += ["--nodes", str(nodes)]
+        flags = ["--nodes", str(nodes), *(["--config", str(config)] if config else [])]
         self._server = ServerProcess(command, flags)
         self._has_had_faults = False
         #: URL of the HTTP API and the dashboard.

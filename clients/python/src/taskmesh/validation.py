@@ -22,7 +22,7 @@ MAX_PRIORITY, MAX_ATTEMPTS = 9, 1_000
 MAX_LABELS, MAX_METADATA, MAX_DEPENDENCIES = 16, 16, 10_000
 MAX_JSON_DEPTH = 100
 #: The range and the default of the mesh's `limits.bodyBytes`.
-MIN_DATA_LIMIT_BYTES, DEFAULT_DATA_LIMIT_BYTES, MAX_DATA_LIMIT_BYTES = 2**10, 2**20, 2**26
+MIN_DATA_LIMIT_BYTES, DEFAULT_DATA_LIMIT_BYTES = 2**10, 2**20
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 NAME_RULE = "must be 1 to 63 letters, digits, '.', '_' or '-', starting with a letter or digit"

@@ -45,6 +45,7 @@ from ..redaction import redact_url
 from ..times import now_ms
 from ..transport.connection_string import DEFAULT_PORT, SCHEME
 from ..transport.green_threads import wait_for
+from ..transport.versions import MINIMUM_VERSION
 from ..validation import (
     CONTROL_CHARACTER,
     DAY_MS,
@@ -624,7 +625,7 @@ class Transport(virtual.Transport):
     def establish_connection(self) -> Any:
         self.require_listener()
         connection = self.app.connection
-        connection.run(connection.require_version("the Celery transport"))
+        connection.run(connection.require_version("the Celery transport", MINIMUM_VERSION))
         return super().establish_connection()
 
     def close_connection(self, connection: Any) -> None:

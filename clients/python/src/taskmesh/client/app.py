@@ -24,7 +24,6 @@ from pathlib import Path
 from types import GenericAlias
 from typing import Any, Generic, Literal, ParamSpec, TypeVar, Unpack, cast, overload
 
-from .._loading import load
 from ..django_debug import protect_error_reports
 from ..errors import InvalidDataError, converting, invalid
 from ..gen.task_pb2 import TypeDefaults
@@ -98,8 +97,6 @@ class App(Client):
         tls: Tls | str | Path | None = None,
     ) -> None:
         protect_error_reports()
-        # Steps store the released paths of classes.
-        load()
         target = target_of_arguments(nodes, connection_string, token, insecure, timeout, tls)
         super().__init__(target, DEFAULT_TIMEOUT_SECONDS)
         self.tasks: dict[str, Task[..., Any]] = {}

@@ -50,10 +50,6 @@ LONG_POLL_SECONDS = 20.0
 MIN_LONG_POLL_SECONDS = 1.0
 #: The delay between reads if the nodes allow no waiting or are unreachable.
 POLL_SECONDS = 0.25
-#: An earlier mesh would ignore `event_id`, and drop the second event of a name.
-EVENT_ID_VERSION = 6
-#: An earlier mesh would ignore `failed`.
-RETRY_FAILED_VERSION = 7
 FINISHED = (
     task_pb2.TASK_STATUS_COMPLETED,
     task_pb2.TASK_STATUS_DEAD,
@@ -133,10 +129,6 @@ class Handle(Generic[R]):
             errors, and retry its dead children
         :raises RefusedError: "not_retryable"
         """
-        if failed:
-            await self._connection.require_version("failed", RETRY_FAILED_VERSION)
-        if from_step is not None:
-            await self._connection.require_version("from_step")
         request = RetryTaskRequest(
             id=self.id, dependents=dependents, from_step=from_step, failed=failed
         )
@@ -194,13 +186,15 @@ class Handle(Generic[R]):
         :raises RefusedError: "key_reused" if an event with the same name and ID has another value
         """
         request = self._event_request(name, value, event_id)
-        return self._connection.background.run(self._write(self._send_event, request))
+        return self._connection.background.run(self._write(self._connection.send_event, request))
 
     async def asend_event(
         self, name: str, value: Any = None, *, event_id: str | None = None
     ) -> bool:
         request = self._event_request(name, value, event_id)
-        return await self._connection.background.arun(self._write(self._send_event, request))
+        return await self._connection.background.arun(
+            self._write(self._connection.send_event, request)
+        )
 
     def steps(self) -> Listing[StepInfo]:
         """The recorded steps, sleeps and events, oldest first. Supports `for` and `async for`."""
@@ -267,8 +261,6 @@ class Handle(Generic[R]):
         return await self._connection.write(send_named)
 
     async def _edit(self, request: EditTaskRequest) -> TaskInfo:
-        if request.HasField("job_data"):
-            await self._connection.require_version("job_data")
         response = await self._connection.change(lambda node: node.tasks.EditTask, request)
         return TaskInfo.of(response.task)
 
@@ -319,11 +311,6 @@ class Handle(Generic[R]):
 
     async def _get(self, wait: float, linearizable: bool = False) -> task_pb2.Task:
         return await self._connection.get_task(self.id, wait, self._index, linearizable)
-
-    async def _send_event(self, request: SendEventRequest) -> bool:
-        if request.HasField("event_id"):
-            await self._connection.require_version("event_id", EVENT_ID_VERSION)
-        return await self._connection.send_event(request)
 
     async def _steps_page(self, cursor: str) -> Page[StepInfo]:
         request = ListTaskStepsRequest(id=self.id, cursor=cursor)

@@ -78,8 +78,6 @@ FILTERS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "job_id": ("job_id", wire_text, KEY),
     "job_name": ("job_name", wire_text, KEY),
 }
-#: Older nodes ignore these filters, and would select more tasks.
-NEW_FILTERS = ("finished_since", "finished_until", "waiting_for", "job_id", "job_name")
 
 
 def filter_of(filters: Mapping[str, Any]) -> TaskFilter | None:
@@ -113,12 +111,6 @@ def strict_filter_of(selection: Mapping[str, Any]) -> TaskFilter | None:
     return filter_of(filters)
 
 
-async def _require_versions(connection: Connection, task_filter: TaskFilter) -> None:
-    for name in NEW_FILTERS:
-        if task_filter.HasField(FILTERS[name][0]):
-            await connection.require_version(name)
-
-
 def list_tasks(
     connection: Connection,
     task_filter: TaskFilter | None,
@@ -133,7 +125,6 @@ def list_tasks(
     async def page(cursor: str) -> Page[TaskInfo]:
         if task_filter is None:
             return [], ""
-        await _require_versions(connection, task_filter)
         request = ListTasksRequest(cursor=cursor)
         request.MergeFrom(first)
         response = await connection.read(lambda node: node.tasks.ListTasks, request)
@@ -158,9 +149,6 @@ async def change_tasks(
     task_filter.MergeFrom(TaskFilter(label=label))
 
     async def page(chunk: TaskFilter, cursor: str) -> tuple[int, str]:
-        await _require_versions(connection, chunk)
-        if dependents:
-            await connection.require_version("dependents")
         name = f"TASK_ACTION_{action.upper()}"
         if dry_run:
             count = CountTasksRequest(action=name, filter=chunk, cursor=cursor)

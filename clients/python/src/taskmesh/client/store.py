@@ -311,7 +311,6 @@ async def _call(
     """Unlike `Mesh.call`, it also retries temporary rejections, as while Redis is rebuilt."""
     now = connection.outage.now
     deadline, may_be_applied = now() + retry_for, False
-    await connection.mesh.require_version("store", connection.retry_for)
     while True:
         try:
             return await connection.mesh.call(

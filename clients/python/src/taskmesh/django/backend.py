@@ -129,7 +129,7 @@ class TaskmeshBackend(BaseTaskBackend):
         )
         try:
             value = untagged(info.result)
-        except MismatchError:  # An older worker did not escape a dict that resembles a tag.
+        except MismatchError:  # A stored result may be a plain dict that resembles a tag.
             value = info.result
         object.__setattr__(result, "_return_value", value)
         return result
@@ -186,7 +186,7 @@ def _error_of(attempt: AttemptInfo) -> Any:
     header, _, trace = (attempt.stack or "").partition("\n")
     if header.startswith(CLASS_PREFIX):
         return TaskError(exception_class_path=header.removeprefix(CLASS_PREFIX), traceback=trace)
-    # The failure came from outside the function, or from an older worker.
+    # The failure came from outside the function, or was stored without its class.
     after_frames = (attempt.stack or "").rpartition('\n  File "')[2]
     found = re.search(r"^([\w.]+)(?::|$)", after_frames, re.MULTILINE)
     name = found[1] if found else "TimeoutError" if attempt.outcome == "timed_out" else "Exception"

@@ -41,7 +41,7 @@ from .unsupported import unsupported, unsupported_attribute, unsupported_option
 R = TypeVar("R")
 
 #: Metadata that lists the keys of the data that were passed by position. The data keeps the names,
-#: because older workers and edits rely on them.
+#: because edits rely on them.
 POSITIONAL = "celery.positional"
 #: The options that the worker applies, with Celery's defaults.
 DEFAULTS: dict[str, Any] = {

@@ -78,7 +78,7 @@ class Project:
 
     #: SCHEDULE_OWNER, which is proof by itself.
     owner: str | None
-    #: The default owner in older releases. It proves nothing: many projects are called `config`.
+    #: A stored schedule may have this owner. It proves nothing: many projects are called `config`.
     package: str
     #: Digests of the secret key with the database's name, and with the path of the settings.
     identity: str

@@ -39,7 +39,7 @@ class ReplayedProgress:
 def progress_of(value: Any) -> Progress:
     """:raises ValueError, TypeError: if the mesh cannot store the value"""
     percent = None
-    # Earlier releases took whatever float() accepts, such as a Decimal or "50".
+    # A percentage is whatever float() accepts, such as a Decimal or "50".
     with suppress(TypeError, ValueError, OverflowError):
         percent = None if isinstance(value, bool) else float(value)
     if percent is not None and not isinstance(value, str):

@@ -316,8 +316,6 @@ class Run:
             try:
                 return await call()
             except UnavailableError as error:
-                if error.code == "not_upgraded":
-                    raise
                 if self.is_stopped():
                     raise RefusedError("already_ended", "the attempt has ended") from error
                 await asyncio.sleep(max(RETRY_SECONDS, error.retry_after or 0))

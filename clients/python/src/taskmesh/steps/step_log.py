@@ -11,17 +11,15 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from ..errors import NonRetryableError, RefusedError, TaskmeshError, require_readable
+from ..errors import NonRetryableError, RefusedError, require_readable
 from ..gen.steps_pb2 import (
     STEP_KIND_RUN,
-    STEP_KIND_UNDOABLE,
     STEP_STATUS_WAITING,
     ListTaskStepsRequest,
     Step,
     StepKind,
     StepWrite,
 )
-from ..transport.mesh import UPGRADE
 from .relatives import Relatives
 from .run import Run
 
@@ -248,10 +246,6 @@ class StepLog:
         # The group holds the writes of other branches too, so it must outlive a cancellation.
         await asyncio.shield(self._send_group(write))
         error = write.error
-        code = error.code if isinstance(error, TaskmeshError) else None
-        if write.step.kind == STEP_KIND_UNDOABLE and code in ("not_upgraded", "invalid_field"):
-            message = f"the undo of step {write.step.value} requires mesh version 7: {UPGRADE}"
-            raise RefusedError("not_upgraded", message, field="undo")
         if isinstance(error, RefusedError) and error.code in ("invalid_field", "too_many_items"):
             raise NonRetryableError(f"step {write.step.name!r} cannot be recorded: {error}")
         if error is not None:

@@ -43,7 +43,7 @@ from .suspender import OpenWait, ReadSteps, Suspender
 F = TypeVar("F")
 
 NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]{1,256}")
-#: Earlier SDKs record the end of a wait in such a marker.
+#: A stored run may record the end of a wait in such a marker.
 ORDER_PREFIX = f"{RESERVED_PREFIX}order:"
 #: Marks a wait that a run has ended by its own clock. The mesh may still show it as waiting.
 EXPIRED_PREFIX = f"{RESERVED_PREFIX}expired:"

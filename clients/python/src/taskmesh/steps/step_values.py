@@ -42,6 +42,7 @@ MAX_CAUSE_LENGTH = 16_384
 CODE_ATTRIBUTES = ("code", "status", "status_code")
 ENVELOPE = "$python"
 MODEL_TAG = "$model"
+SUBPACKAGES = ("client", "steps", "steps.replay", "transport", "worker")
 MAPPINGS = (dict, OrderedDict, Counter)
 SEQUENCES = (tuple, set, frozenset, deque)
 LEAF_TYPES = (int, bytes, bytearray, UUID, Decimal, datetime, date, time, timedelta, PurePosixPath)
@@ -128,7 +129,7 @@ def is_distinguishable_copy(stored: dict[str, Any], copy: BaseException) -> bool
     parts = list(zip(stored.get("members", ()), getattr(copy, "exceptions", ()), strict=False))
     parts += [(stored["cause"], copy.__cause__)] if "cause" in stored and copy.__cause__ else []
     return (
-        stored.get("classes", ())[:1] != [_class_name(type(copy))]
+        list(map(_find_class, stored.get("classes", ())[:1])) != [type(copy)]
         or "partial" in stored
         or any(
             isinstance(one, StatusCodes) and one._has_missed_attribute
@@ -369,7 +370,16 @@ def _class_name(kind: type) -> str:
 
 def _find_class(name: str) -> type | None:
     module, _, qualified = name.partition(":")
-    found: Any = sys.modules.get(module)
+    found: Any = sys.modules.get(module) or _moved_module(module)
     for part in qualified.split("."):
         found = getattr(found, "__dict__", {}).get(part)
     return found if isinstance(found, type) else STANDARD_TYPES.get(name)
+
+
+def _moved_module(path: str) -> Any:
+    """Releases up to 0.6.0 stored this package's classes without their subpackages."""
+    package, _, name = path.partition(".")
+    if package != "taskmesh":
+        return None
+    paths = (f"{package}.{one}.{name}" for one in SUBPACKAGES)
+    return next(filter(None, map(sys.modules.get, paths)), None)

@@ -27,7 +27,7 @@ KIB = 1_024
 ITEM_CREDIT_BYTES = KIB
 #: Applies until the first response.
 INITIAL_CREDIT_BYTES = 256 * KIB
-#: For a mesh that predates credit.
+#: Applies if a response has no credit, as for transactions.
 DEFAULT_CREDIT_BYTES = 4_096 * KIB
 #: Keeps a call below 1,000 items and nginx's default body limit. A larger item is sent alone.
 MAX_CALL_BYTES = 896 * KIB

@@ -15,7 +15,6 @@ from ..gen.task_pb2 import Task
 from ..gen.task_service_pb2 import GetTaskRequest, SubmitTaskRequest, SubmitTaskResponse
 from ..validation import (
     DEFAULT_DATA_LIMIT_BYTES,
-    MAX_DATA_LIMIT_BYTES,
     MIN_DATA_LIMIT_BYTES,
     validate,
 )
@@ -24,7 +23,7 @@ from .channel import Channels
 from .clocks import LogClock, monotonic
 from .delivery import Delivery, current_delivery
 from .forks import PerProcess
-from .mesh import OPTIONAL_FIELDS_VERSION, Mesh
+from .mesh import Mesh
 from .node import Method
 from .outage_clock import OutageClock
 from .outages import until_available, waits_out_outages
@@ -124,8 +123,7 @@ class Connection:
         cluster = await self.mesh.call(
             lambda node: node.cluster.GetCluster, lambda _: request, retry_for=0
         )
-        # An older node does not report its limit.
-        return cluster.max_data_bytes or MAX_DATA_LIMIT_BYTES
+        return int(cluster.max_data_bytes)
 
     def after_submitting(self, ids: Iterable[str]) -> None:
         """Called on the submitter's thread, where the eager mode runs the new tasks."""
@@ -163,7 +161,7 @@ class Connection:
         )
         return bool(response.created)
 
-    async def require_version(self, field: str, version: int = OPTIONAL_FIELDS_VERSION) -> None:
+    async def require_version(self, field: str, version: int) -> None:
         await until_available(partial(self.mesh.require_version, field, self.retry_for, version))
 
     async def read(self, method: Method, request: Any) -> Any:

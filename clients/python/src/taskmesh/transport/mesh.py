@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 from grpclib.const import Status
 
 from ..errors import RefusedError, TaskmeshError, UnavailableError
-from ..gen.cluster_service_pb2 import GetClusterRequest, GetClusterResponse
+from ..gen.cluster_service_pb2 import GetClusterRequest
 from ..gen.operation_pb2 import Operation
 from .channel import Channel, Channels, RpcError
 from .clocks import LogClock, monotonic
@@ -36,15 +36,10 @@ from .outcomes import (
     problem_of,
 )
 from .transfer_clock import TransferClock
+from .versions import MINIMUM_VERSION, UPGRADE, version_error
 from .watchdog import Watchdog
 
 T = TypeVar("T")
-
-#: An older mesh would silently ignore options and filters, so no call is sent to it.
-MINIMUM_VERSION = 4
-#: Introduced transactions, atomic batches and most other features that call `require_version`.
-OPTIONAL_FIELDS_VERSION = 5
-UPGRADE = "upgrade and start every node"
 
 TRY_TIMEOUT_SECONDS = 2.0
 MAX_TRY_TIMEOUT_SECONDS = 10.0
@@ -211,9 +206,7 @@ class Mesh:
 
         return await until_available(partial(self.with_log_time_expiry, send))
 
-    async def require_version(
-        self, field: str, retry_for: float, version: int = OPTIONAL_FIELDS_VERSION
-    ) -> None:
+    async def require_version(self, field: str, retry_for: float, version: int) -> None:
         """Nodes of the previous release would silently ignore the field."""
         if self._version < version:
             await self._read_version(self.now() + retry_for, is_write=True)
@@ -235,7 +228,7 @@ class Mesh:
                 if cluster.version >= MINIMUM_VERSION:
                     return
                 if self.now() + MAX_BACKOFF_SECONDS >= deadline:
-                    raise _below_minimum(cluster)
+                    raise version_error(cluster)
                 await asyncio.sleep(MAX_BACKOFF_SECONDS)
         except UnavailableError as error:
             raise not_accepted(error) if is_write else error from error.__cause__
@@ -484,20 +477,10 @@ class Mesh:
             return False
         remember_members(self._seeds, (member.address for member in cluster.members))
         self._version = cluster.version
-        if cluster.now_ms:
-            self.log_clock.observe(cluster.now_ms, sent_at)
+        self.log_clock.observe(cluster.now_ms, sent_at)
         if 0 < self._term < cluster.term:
             for response, (abandon, address) in self._batches.items():
                 if address != cluster.leader_address and not response.done():
                     abandon()
         self._leader, self._term = cluster.leader_address, cluster.term
         return True
-
-
-def _below_minimum(cluster: GetClusterResponse) -> UnavailableError:
-    if cluster.leader_address == "":
-        message = "no leader with a quorum was found in time"
-        return UnavailableError("no_leader", message, retry_after=1.0)
-    found = f"the mesh has version {cluster.version}"
-    message = f"this client requires mesh version {MINIMUM_VERSION}, but {found}: {UPGRADE}"
-    return UnavailableError("not_upgraded", message, retry_after=1.0)

@@ -21,7 +21,7 @@ from ..gen.task_service_pb2 import (
 )
 from .batcher import Batch, Batcher, BatchResponse
 from .delivery import current_delivery
-from .mesh import OPTIONAL_FIELDS_VERSION, Mesh
+from .mesh import Mesh
 from .outcomes import error_of, outcome_unknown
 
 #: The limits of an atomic batch. The mesh also counts options toward the size.
@@ -75,7 +75,6 @@ class Writes:
         data_bytes = sum(len(task.data.encode()) for task in tasks)
         _require_at_most(data_bytes, MAX_ATOMIC_BYTES, "bytes of data")
         deadline, delivery = self._now() + self._retry_for, current_delivery.get()
-        await self._mesh.require_version("atomic", self._retry_for)
 
         async def send(expires_at_ms: int) -> SubmitTasksResponse:
             response: SubmitTasksResponse = await self._mesh.call(
@@ -96,13 +95,6 @@ class Writes:
             return response
 
         response = await self._mesh.with_log_time_expiry(send)
-        # The version check cannot exclude an outdated node that has not exited yet.
-        if not response.atomic:
-            raise UnavailableError(
-                "outcome_unknown",
-                f"a node older than mesh version {OPTIONAL_FIELDS_VERSION} ignored atomic, "
-                "so any of the tasks may have been stored: upgrade it",
-            )
         outcomes = outcomes_of(tasks, response.results)
         responses = [one for one in outcomes if isinstance(one, SubmitTaskResponse)]
         if len(responses) < len(tasks):

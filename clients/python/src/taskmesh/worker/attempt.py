@@ -47,8 +47,6 @@ from .prefetch import Permit
 logger = logging.getLogger("taskmesh")
 
 MAX_RESULT_BYTES = 16 * 1_048_576
-#: The limit if an assignment names none.
-OLD_MAX_RESULT_BYTES = 1_048_576
 #: The mesh's maximum retry delay: one day, in seconds.
 MAX_RETRY_DELAY_SECONDS = 86_400
 
@@ -223,7 +221,7 @@ def current_task_of(assigned: TaskToRun) -> ObservedTask:
         metadata=dict(assigned.metadata) if assigned.metadata else {},
         after=tuple(assigned.after) if assigned.after else (),
         deadline_at=time_of(assigned.deadline_at_ms) if assigned.deadline_at_ms else None,
-        created_at=time_of(assigned.created_at_ms or now_ms()),
+        created_at=time_of(assigned.created_at_ms),
     )
 
 
@@ -292,7 +290,7 @@ async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
                 # The handler's first step or wait reports any error.
                 with suppress(TaskmeshError):
                     await link.steps.load(Mode.ASYNC)
-            return result_of(task, await link.acall(partial(task._acall, current)), run.assigned)
+            return result_of(task, await link.acall(partial(task._acall, current)))
     finally:
         try:
             ended_at = time.monotonic()
@@ -325,7 +323,7 @@ def call_function(task: Task[..., Any], current: CurrentTask) -> str:
                 with suppress(TaskmeshError):
                     block_on(link.steps.load(Mode.BLOCKING))
                 run.check()
-            return result_of(task, link.call(partial(task._call, current)), run.assigned)
+            return result_of(task, link.call(partial(task._call, current)))
     finally:
         try:
             ended_at = time.monotonic()
@@ -455,18 +453,16 @@ def logged_failure(
     return {"failure": failed}
 
 
-def result_of(task: Task[..., Any], value: Any, assigned: TaskToRun | None = None) -> str:
+def result_of(task: Task[..., Any], value: Any) -> str:
     try:
         text = native_json(value) or task._result_json(value)
         size = len(text.encode())
     except (TypeError, ValueError, RecursionError) as error:
         raise UnusableResult(f"the handler's result is not JSON-serializable: {error}") from None
-    limit = (assigned.max_result_bytes or OLD_MAX_RESULT_BYTES) if assigned else MAX_RESULT_BYTES
-    if size > limit:
-        upgrade = "upgrade and start every node, or " if limit == OLD_MAX_RESULT_BYTES else ""
+    if size > MAX_RESULT_BYTES:
         raise UnusableResult(
-            f"the handler's result is {size} bytes of JSON; the limit is {limit >> 20} MiB: "
-            f"{upgrade}store it elsewhere and use a reference"
+            f"the handler's result is {size} bytes of JSON; the limit is 16 MiB: "
+            "store it elsewhere and use a reference"
         )
     return text
 

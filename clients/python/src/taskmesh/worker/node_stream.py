@@ -17,7 +17,7 @@ from typing import Any, NoReturn
 from grpclib.const import Status
 
 from ..errors import RefusedError
-from ..gen import external_worker_service_pb2
+from ..gen import cluster_service_pb2, external_worker_service_pb2
 from ..gen.external_worker_service_pb2 import (
     ExternalWorkerHello,
     WorkerWelcome,
@@ -32,6 +32,7 @@ from ..transport.http2 import PING_TIMEOUT_MESSAGE
 from ..transport.known_members import known_members, remember_members
 from ..transport.outcomes import error_of, problem_of
 from ..transport.transfer_clock import SLOW_LINK_BYTES_PER_SECOND, TransferClock
+from ..transport.versions import MINIMUM_VERSION, version_error
 from .lease import Lease
 from .rotation import Rotation
 from .standby import StandbyChannels
@@ -65,6 +66,7 @@ RECEIVE_WINDOW_BYTES = 262_144
 KEEPALIVES_PER_LEASE = 4
 #: The leader assigns nothing to a worker that has been silent for a second.
 MAX_KEEPALIVE_SECONDS = 0.2
+GET_CLUSTER = Service(cluster_service_pb2).GetCluster
 WORK = Service(external_worker_service_pb2).Work
 #: Every node would reject the worker.
 FATAL_STATUSES = {Status.INVALID_ARGUMENT, Status.PERMISSION_DENIED}
@@ -284,6 +286,10 @@ class NodeStream:
                 timeout_task = asyncio.create_task(
                     self._expire(stream, timeout, lambda: channel.has_connected)
                 )
+                if self._short_lease_seconds is None and (
+                    reason := await _version_problem(channel)
+                ):
+                    return reason
                 await channel.duplex(WORK, stream.outbox, receive)
             return "the node closed the stream"
         except TimeoutError:
@@ -391,7 +397,7 @@ class NodeStream:
             since, transferred = now(), stream.clock.stopped_seconds
             await asyncio.sleep(interval)
             if stream.clock.stopped_seconds > transferred:
-                # Older nodes do not announce large messages.
+                # A link can be slower than `_transfer_seconds` assumes.
                 silent_intervals = 0
             elif now() - since < interval * STALL_FACTOR:
                 silent_intervals += 1
@@ -415,6 +421,16 @@ class NodeStream:
         size_bytes = stream.sent_bytes - stream.delivered_bytes + stream.incoming_bytes
         seconds = min(size_bytes / SLOW_LINK_BYTES_PER_SECOND, self._lease_seconds / 2)
         return 2 * seconds if self._timeouts else seconds
+
+
+async def _version_problem(channel: Channel) -> str | None:
+    """If the call fails, the stream that follows reports the reason."""
+    request = cluster_service_pb2.GetClusterRequest(without_counts=True)
+    with suppress(RpcError):
+        cluster = await channel.unary(GET_CLUSTER, request, MAX_TIMEOUT_SECONDS)
+        if cluster.version < MINIMUM_VERSION:
+            return str(version_error(cluster))
+    return None
 
 
 async def wait_at_most(event: asyncio.Event, seconds: float) -> None:

@@ -23,41 +23,38 @@ class Permit:
     """
 
     def __init__(self) -> None:
-        #: For tasks that were not prefetched, which an older leader does not limit. Handlers'
-        #: threads read it too.
-        self.starts_until = math.inf
+        #: Handlers' threads read it too.
+        self.starts_until = -math.inf
         #: The length to request. A permit that expires in transit would idle a distant worker.
         self.needed_seconds = PERMIT_SECONDS
         self._expires_at = self._last_start_limit = -math.inf
         self._last_round_trip = 0.0
         self._recall_index = 0
-        #: The tasks up to the recall index that may still start; None: all but prefetched ones.
-        self._kept: frozenset[str] | None = None
+        #: The tasks up to the recall index that may still start.
+        self._kept: frozenset[str] = frozenset()
         self._recalled_index: int | None = None
         #: Recall indexes, each with the time from which it can be confirmed.
         self._unconfirmed: deque[tuple[int, float]] = deque()
 
-    def renew(self, sent_at: float, now: float, seconds: float | None = None) -> None:
-        """:param seconds: None if the permit covers only prefetched tasks"""
-        self._expires_at = sent_at + (seconds or PERMIT_SECONDS)
-        self.starts_until = math.inf if seconds is None else self._expires_at
+    def renew(self, sent_at: float, now: float, seconds: float) -> None:
+        self.starts_until = self._expires_at = sent_at + seconds
         # One slow round trip is a stall. It must not lengthen the wait of a later pause or cancel.
         round_trip = min(now - sent_at, self._last_round_trip)
         self._last_round_trip = now - sent_at
         needed = 2 * round_trip + PERMIT_SLACK_SECONDS
         self.needed_seconds = min(max(needed, PERMIT_SECONDS), MAX_PERMIT_SECONDS)
 
-    def recall(self, index: int, kept: Iterable[str] | None = None) -> float | None:
+    def recall(self, index: int, kept: Iterable[str]) -> float | None:
         """For a new recall, returns the time from which it can be confirmed."""
         if index <= self._recall_index:
             return None
         self._recall_index = index
-        self._kept = None if kept is None else frozenset(kept)
+        self._kept = frozenset(kept)
         self._unconfirmed.append((index, self._last_start_limit))
         return self._last_start_limit
 
     def is_recalled(self, task_id: str, fence: int) -> bool:
-        return fence <= self._recall_index and self._kept is not None and task_id not in self._kept
+        return fence <= self._recall_index and task_id not in self._kept
 
     def admit(self, fence: int, now: float) -> float | None:
         """Returns the start limit of an arriving prefetched task, or None if it must be returned."""
@@ -68,8 +65,6 @@ class Permit:
     def admit_to_process(self, deferrals: int, now: float) -> float:
         """Returns the start limit for a pool process, which cannot see a recall. The limit doubles
         each time that the task misses it, so that a starved process still makes progress."""
-        if self.starts_until == math.inf:
-            return math.inf
         return self._cap_start_limit(now + START_SECONDS * 2 ** min(deferrals, 10))
 
     def recalled_index(self, now: float) -> int | None:

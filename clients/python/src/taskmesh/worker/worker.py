@@ -81,8 +81,6 @@ CHECK_SECONDS = 0.25
 STEADY_AFTER_SECONDS = 1.0
 #: A task that arrives alone needs only one permit. That is usual in a large fleet.
 STEADY_AFTER_LONE_SECONDS = 0.1
-#: Older nodes keep assigning to a stuck worker, so returning tasks immediately would be a hot loop.
-RETURN_INTERVAL_SECONDS = 2.0
 MAX_STUCK_CHARACTERS = 256
 #: A report waits this long at most for a blocked event loop to cancel its handler.
 ABORT_WAIT_SECONDS = 1.0
@@ -389,7 +387,6 @@ class Worker:
 
     async def _watch_runners(self) -> None:
         has_coroutines = any(task.is_async for task in self._app.tasks.values())
-        return_at = 0.0
         while True:
             await self._awake.wait()
             await asyncio.sleep(CHECK_SECONDS)
@@ -411,8 +408,7 @@ class Worker:
                 self._stream.hello_changed()
                 self._mark_active()
                 self._start_waiting()
-            if reason and time.monotonic() >= return_at:
-                return_at = time.monotonic() + RETURN_INTERVAL_SECONDS
+            if reason:
                 self._return_prefetched()
                 for attempt in self._attempts.values():
                     if attempt.report is None and attempt.withdraw():
@@ -542,10 +538,7 @@ class Worker:
         if not grant.has_tasks:
             self._unassigned_sequence = grant.sequence
             self._attempts_changed.set()
-        if grant.HasField("recall_index"):
-            self._permit.renew(sent_at, time.monotonic(), grant.permit.permit_ms / 1000 or None)
-        else:
-            self._permit.starts_until = math.inf
+        self._permit.renew(sent_at, time.monotonic(), grant.permit.permit_ms / 1000)
         if self._is_resting:
             # The next task waits for a fresh permit, and for witnesses.
             self._permit.starts_until = -math.inf
@@ -570,8 +563,7 @@ class Worker:
 
     def _recall(self, grant: LeaseGrant) -> None:
         """Prefetched tasks are left to their start limit, which keeps them in order."""
-        kept = grant.permit.kept_task_ids if grant.HasField("permit") else None
-        confirm_at = self._permit.recall(grant.recall_index, kept)
+        confirm_at = self._permit.recall(grant.recall_index, grant.permit.kept_task_ids)
         if confirm_at is None:
             return
         for one in self._attempts.values():

@@ -148,7 +148,7 @@ class SharedNames(Names):
         if known.is_shared and (taken := known.misassigned(call, caller)):
             self._stop(call, f"another branch has received {taken.numbered!r}")
         if following is None:
-            # The call is new, was sequential, or was recorded by an earlier release.
+            # The call is new, was sequential, or was recorded without its place.
             return None
         if not known.is_shared:
             has_own = following.path != call.path and not caller.is_pooled and known.has_path(call)

@@ -167,7 +167,7 @@ class Trace:
         if place.loops and is_shared and (function is None or describe(function)[0] != call.values):
             return True
         if self._has_started(f"{call.name}@{step}"):
-            return True  # An earlier release has renamed it.
+            return True  # The stored record has it under that name.
         if place.loops:
             self._distinct.add((call.kind, call.name))
         return False

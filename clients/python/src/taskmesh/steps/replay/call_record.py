@@ -27,7 +27,7 @@ class CallRecord:
         self._log = log
         #: The entries of earlier runs. A rank is the position of the marker, plus a fraction.
         self.ranks: dict[str, float] = {}
-        #: The calls and timers that earlier SDKs have listed as open.
+        #: The calls and timers that a stored marker lists as open.
         self.listed: set[str] = set()
         self.unstored: list[str] = []
         #: What identifies the concurrent calls of a workflow.

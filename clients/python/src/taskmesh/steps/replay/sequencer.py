@@ -275,7 +275,7 @@ class Replay:
     def _queue(self, timer: Timer, rank: float, is_passive: bool = False) -> None:
         def winners() -> list[Branch]:
             winner = timer.winner
-            # Earlier SDKs did not record that a timeout lost, but their later calls show it.
+            # A listed timeout has no record that it lost, but later calls show it.
             if timer.key in self.record.listed and timer.rank == math.inf and not timer.is_sleep:
                 winner = timer.branch if self._log.unreached_after(-1) else winner
             is_running = winner is not None and winner.task in self._run.branches.tasks

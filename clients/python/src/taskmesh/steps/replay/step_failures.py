@@ -100,7 +100,7 @@ class StepFailures:
                 value = json.loads(marker.step.value) | self._amendments.get(id, {})
                 at: float = marker.position
                 if "after" in value:
-                    # Earlier SDKs name the preceding outcome instead of recording the order.
+                    # Such a marker names the preceding outcome instead of recording the order.
                     at = self._log.position_of(value["after"]) + (at + 1) / END_OF_REPLAY
                 self._replayed[step] = Failure(step, stored_error(marker.step.value), id, at, value)
                 return self._replayed[step]

@@ -123,10 +123,7 @@ class ChildWait:
                 and tally == _tally_of(stored)
             ):
                 return tally
-        fields = asdict(tally)
-        if tally.until is None:
-            del fields["until"]  # An earlier release would reject the field.
-        await self._log.flush(self._log.append(self._marker, json_of(fields)))
+        await self._log.flush(self._log.append(self._marker, json_of(asdict(tally))))
         return tally
 
     async def page(self, tally: Tally, cursor: str) -> tuple[list[RelatedResult], str]:

@@ -1,0 +1,20 @@
+"""The oldest mesh that this package works with."""
+
+from __future__ import annotations
+
+from ..errors import UnavailableError
+from ..gen.cluster_service_pb2 import GetClusterResponse
+
+#: A mesh below it would silently ignore options and filters. A new mesh reaches it as it starts.
+MINIMUM_VERSION = 8
+UPGRADE = "upgrade and start every node"
+
+
+def version_error(cluster: GetClusterResponse) -> UnavailableError:
+    """Explains a version below the minimum."""
+    if cluster.leader_address == "":
+        message = "no leader with a quorum was found in time"
+        return UnavailableError("no_leader", message, retry_after=1.0)
+    found = f"the mesh has version {cluster.version}"
+    message = f"this client requires mesh version {MINIMUM_VERSION}, but {found}: {UPGRADE}"
+    return UnavailableError("not_upgraded", message, retry_after=1.0)

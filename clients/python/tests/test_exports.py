@@ -1,0 +1,53 @@
+"""The package's exports, and the names under which its classes are stored."""
+
+import inspect
+import json
+import subprocess
+import sys
+from typing import get_type_hints
+
+import pytest
+
+from taskmesh import Handle, TaskInfo, TaskResult
+from taskmesh.steps.step_values import (
+    error_json,
+    is_distinguishable_copy,
+    step_json,
+    step_result,
+    stored_error,
+)
+from taskmesh.worker.attempt import UnusableResult
+
+
+@pytest.mark.parametrize(
+    "program",
+    [
+        "import taskmesh; assert 'Worker' in dir(taskmesh) and not hasattr(taskmesh, 'Wroker')",
+        "from taskmesh import *; Worker",
+        "from taskmesh import outbox, current_task; current_task()",
+    ],
+)
+def test_any_first_use_loads_the_package(program: str) -> None:
+    subprocess.run([sys.executable, "-c", program], check=True)
+
+
+def test_a_stored_class_name_may_lack_its_subpackage() -> None:
+    text = step_json("step", result := TaskResult("id", "gone"), object)
+    text = text.replace("taskmesh.steps.", "taskmesh.")
+    assert "$taskmesh.family:TaskResult" in text
+    assert step_result("step", text, object) == result
+
+    text = error_json(UnusableResult("too large")).replace("taskmesh.worker.", "taskmesh.")
+    assert "taskmesh.attempt:UnusableResult" in text
+    assert type(copy := stored_error(text)) is UnusableResult
+    assert not is_distinguishable_copy(json.loads(text), copy)
+
+
+def test_derived_methods_keep_their_signatures() -> None:
+    for name in ("cancel", "acancel"):
+        method = getattr(Handle, name)
+        assert method.__qualname__ == f"Handle.{name}"
+        assert method.__doc__.startswith("Cancels the task.")
+        assert list(inspect.signature(method).parameters) == ["self", "descendants"]
+        assert get_type_hints(method) == {"descendants": bool, "return": TaskInfo}
+        assert inspect.iscoroutinefunction(inspect.unwrap(method)) == (name == "acancel")
