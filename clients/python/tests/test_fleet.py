@@ -93,7 +93,10 @@ def test_a_long_task_keeps_its_witness_and_sends_progress_without_keepalives(nod
     with running(app) as worker:
         worker._registered.result(60)
         node.assign("task", "wait")
-        eventually("it has slowed down", lambda: worker._is_resting and worker._attempts)
+        eventually(
+            "it has slowed down",
+            lambda: worker._session.is_resting and worker._assignments.attempts,
+        )
         keepalives, pings = node.keepalives, node.pings
         proceed.release()
         eventually("the progress has arrived", lambda: node.progress == [50])
@@ -106,7 +109,7 @@ def test_a_long_task_keeps_its_witness_and_sends_progress_without_keepalives(nod
 
 
 def test_a_worker_rests_after_a_lone_task_but_not_after_two_in_a_row(node, monkeypatch):
-    monkeypatch.setattr("taskmesh.worker.worker.STEADY_AFTER_SECONDS", 600)
+    monkeypatch.setattr("taskmesh.worker.session.STEADY_AFTER_SECONDS", 600)
     node.idle_ms, app = NEVER_MS, App()
     app.task(name="noop")(lambda: None)
 
@@ -116,14 +119,14 @@ def test_a_worker_rests_after_a_lone_task_but_not_after_two_in_a_row(node, monke
         node.end(id)
 
     with running(app) as worker:
-        eventually("it has slowed down", lambda: worker._is_resting)
+        eventually("it has slowed down", lambda: worker._session.is_resting)
         run("first")
-        eventually("it has slowed down again", lambda: worker._is_resting)
+        eventually("it has slowed down again", lambda: worker._session.is_resting)
         run("second")
         node.round_trips()
         node.round_trips()
 
-        assert not worker._is_resting
+        assert not worker._session.is_resting
 
 
 def test_an_idle_worker_waits_for_its_turn_to_reconnect_unless_its_status_changes(
@@ -136,7 +139,7 @@ def test_an_idle_worker_waits_for_its_turn_to_reconnect_unless_its_status_change
     app.task(name="noop")(lambda: None)
 
     with running(app) as worker:
-        eventually("it has slowed down", lambda: worker._is_resting)
+        eventually("it has slowed down", lambda: worker._session.is_resting)
         first = node.outbox
         first.put(None)
         eventually("it waits", lambda: waits)

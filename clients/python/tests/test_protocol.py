@@ -42,7 +42,7 @@ def test_a_blocked_loop_returns_unstarted_tasks_without_timing_them_out(node, tm
 
 
 def test_a_worker_that_stops_between_two_nodes_returns_an_assignment(node, monkeypatch):
-    monkeypatch.setattr("taskmesh.worker.worker.FINAL_REPORTS_TIMEOUT_SECONDS", 60)
+    monkeypatch.setattr("taskmesh.worker.session.FINAL_REPORTS_TIMEOUT_SECONDS", 60)
     address = os.environ["TASKMESH_NODES"]
     monkeypatch.setenv("TASKMESH_NODES", f"{address},{address.replace('127.0.0.1', 'localhost')}")
     app = App()
@@ -61,7 +61,7 @@ def test_a_worker_that_stops_between_two_nodes_returns_an_assignment(node, monke
             eventually("the worker reconnects", lambda: node.outbox is not first)
         finally:
             worker.stop()
-        eventually("the worker is stopping", lambda: worker._is_stopping)
+        eventually("the worker is stopping", lambda: worker._assignments.is_stopping)
         node.may_welcome = True
 
         assert node.report("late").handed_back
@@ -71,9 +71,9 @@ def test_a_worker_that_stops_between_two_nodes_returns_an_assignment(node, monke
 
 @pytest.mark.parametrize("cause", ["shutdown", "timeout", "blocked"])
 def test_a_report_waits_until_the_coroutine_is_cancelled(node, monkeypatch, cause):
-    monkeypatch.setattr("taskmesh.worker.worker.FINAL_REPORTS_TIMEOUT_SECONDS", 60)
+    monkeypatch.setattr("taskmesh.worker.session.FINAL_REPORTS_TIMEOUT_SECONDS", 60)
     monkeypatch.setattr(
-        "taskmesh.worker.worker.ABORT_WAIT_SECONDS", 0 if cause == "blocked" else 600
+        "taskmesh.worker.assignments.ABORT_WAIT_SECONDS", 0 if cause == "blocked" else 600
     )
     app, unblocked, started = App(), threading.Event(), []
 

@@ -23,10 +23,10 @@ from taskmesh import (
     Step,
     Submission,
     UndoFailedError,
-    Worker,
     current_task,
 )
 from taskmesh.testing import FakeContext, TemporaryMesh
+from taskmesh.worker.assignments import Assignments
 from taskmesh.worker.attempt import failure
 
 pytestmark = pytest.mark.filterwarnings("ignore:unsafe-replay.*result that was undone")
@@ -428,13 +428,13 @@ def test_a_final_error_in_the_replay_does_not_prevent_the_reached_undos() -> Non
 def test_only_a_retry_acknowledges_a_problem(
     taskmesh_mesh: TemporaryMesh, monkeypatch: pytest.MonkeyPatch, problem: str
 ) -> None:
-    app, numbers, report = App(), itertools.count(1), Worker._report_outcome
+    app, numbers, report = App(), itertools.count(1), Assignments._report_outcome
     crashes = [{"failure": failure("ProcessExited", "")}, {"handed_back": "crash"}]
 
-    def lose_report(worker: Worker, attempt: Any, outcome: Any) -> None:
-        report(worker, attempt, crashes.pop() if crashes and problem in str(outcome) else outcome)
+    def lose_report(self: Assignments, attempt: Any, outcome: Any) -> None:
+        report(self, attempt, crashes.pop() if crashes and problem in str(outcome) else outcome)
 
-    monkeypatch.setattr(Worker, "_report_outcome", lose_report)
+    monkeypatch.setattr(Assignments, "_report_outcome", lose_report)
     monkeypatch.setattr("taskmesh.steps.workflow.undos.UNDOABLE_GRACE_SECONDS", 0.001)
 
     @app.workflow(backoff=Backoff(0.001))

@@ -28,7 +28,8 @@ from ..transport.writer import Writer
 from ..values import json_of
 from .attempt import Attempt, Outcome, failure
 from .runners import MAX_CONCURRENCY, LoopRunner
-from .worker import FINAL_REPORTS_TIMEOUT_SECONDS, GIL_SWITCH_INTERVAL_SECONDS, Worker
+from .session import FINAL_REPORTS_TIMEOUT_SECONDS
+from .worker import GIL_SWITCH_INTERVAL_SECONDS, Worker
 
 T = TypeVar("T")
 
@@ -101,7 +102,11 @@ class Consumer:
     @property
     def is_resting(self) -> bool:
         """Whether it is an idle member of a large fleet."""
-        return self._worker._is_resting
+        return self._worker._session.is_resting
+
+    @property
+    def _has_lease(self) -> bool:
+        return self._worker._session.lease.is_held
 
     def set_limit(self, limit: int) -> None:
         self._worker.set_concurrency(min(limit, MAX_CONCURRENCY))
@@ -117,8 +122,9 @@ class Consumer:
         async def wait() -> None:
             worker, seconds = self._worker, FINAL_REPORTS_TIMEOUT_SECONDS
             if worker.unsettled:
-                await worker._wait_until(
-                    lambda: worker.unsettled.issuperset(worker._attempts.values()), seconds
+                await worker._assignments.wait_until(
+                    lambda: worker.unsettled.issuperset(worker._assignments.attempts.values()),
+                    seconds,
                 )
             else:
                 with suppress(TimeoutError):
@@ -147,16 +153,18 @@ class HeldTask:
     def is_owned(self) -> bool:
         """False once it is settled or cancelled, or may have another owner. Do not start it then."""
         worker, attempt = self._worker, self._attempt
-        return attempt in worker.unsettled and not attempt.is_stopped and worker._lease.is_held
+        return (
+            attempt in worker.unsettled and not attempt.is_stopped and worker._session.lease.is_held
+        )
 
     @property
     def is_connected(self) -> bool:
         """Whether the leader has responded recently, usually within 800 ms."""
         worker = self._worker
         # A resting worker has no permit until it asks for one, and the caller may be waiting.
-        if worker._is_resting:
-            worker._background.loop.call_soon_threadsafe(worker._mark_active)
-        return time.monotonic() < worker._permit.starts_until
+        if worker._session.is_resting:
+            worker._background.loop.call_soon_threadsafe(worker._session.mark_active)
+        return time.monotonic() < worker._assignments.permit.starts_until
 
     def start(self) -> None:
         """Starts the clock for its run time."""
@@ -194,7 +202,7 @@ class HeldTask:
         """Records a failed attempt and cancels the task."""
         if self._settle():
             outcome = {"failure": failure(name, message, stack=stack, retryable=False)}
-            self._worker._mailbox.post(
+            self._worker._assignments.mailbox.post(
                 self._worker.spawn, self._worker.cancel(self._attempt, outcome)
             )
 
@@ -238,7 +246,7 @@ class _Relay(Worker):
         super().__init__(app, stop_grace=math.inf, **options)
         self._coroutines = LoopRunner(self._background.loop)
         self._connection = app.connection
-        self._reporter.has_progress_and_logs = False
+        self._assignments.reporter.has_progress_and_logs = False
         self.unsettled: set[Attempt] = set()
         self.has_closed = asyncio.Event()
         self._resuming = asyncio.Semaphore(MAX_CONCURRENT_RESUMES)
@@ -254,7 +262,8 @@ class _Relay(Worker):
         try:
             # Steps go to the leader. Reports that a follower relays arrive later and cost more.
             if leader := self._connection.mesh.connected_leader:
-                self._stream.nodes = list(dict.fromkeys([leader, *self._stream.nodes]))
+                stream = self._session.stream
+                stream.nodes = list(dict.fromkeys([leader, *stream.nodes]))
             await self._serve()
         except Exception as error:
             on_error(error)
@@ -309,7 +318,6 @@ class _Relay(Worker):
         self._acknowledged.discard(attempt)
 
     def _start(self, attempt: Attempt) -> None:
-        attempt.is_dispatched, attempt.permit = True, self._permit
         if attempt.assigned.resumed:
             self.spawn(self._redeliver(attempt))
         else:
@@ -365,8 +373,8 @@ class _Relay(Worker):
             if (attempt := self._final.popleft()).outcome is None:
                 self.spawn(self.record(attempt, FINAL_STEP))
         while self._finished:
-            self._on_finish(self._finished.popleft())
-        self._reporter.flush()
+            self._assignments.on_finish(self._finished.popleft())
+        self._assignments.reporter.flush()
 
     async def record(self, attempt: Attempt, prefix: str) -> bool:
         id, fence = attempt.assigned.task_id, attempt.assigned.fence
@@ -382,6 +390,10 @@ class _Relay(Worker):
             try:
                 return await call()
             except TaskmeshError as error:
-                if not is_temporary(error) or attempt.is_stopped or not self._is_running(attempt):
+                if (
+                    not is_temporary(error)
+                    or attempt.is_stopped
+                    or not self._assignments.is_running(attempt)
+                ):
                     raise
             await asyncio.sleep(RETRY_SECONDS)
