@@ -75,6 +75,12 @@ def test_a_submission_keeps_its_external_id(app: App, queue: str) -> None:
     assert found.tasks[0].external_id == "order-17"
 
 
+def test_variables_are_set_only_if_all_are_unset(app: App, queue: str) -> None:
+    assert app.store.set_if_unset(queue, {"a": "1"})
+    assert not app.store.set_if_unset(queue, {"a": "2", "b": "2"})
+    assert app.store.get_many(queue, ["a", "b"]) == ["1", None]
+
+
 def test_reads_span_pages(app: App, queue: str) -> None:
     values = {f"k{number:04}": str(number) for number in range(1_100)}
     changes = [Store.set_change(*pair) for pair in values.items()]

@@ -7,23 +7,24 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, TypeVar
 
 from kombu.exceptions import OperationalError
 
 from ..client.base import Client
-from ..client.store import RETRY_SECONDS, Store
+from ..client.store import Store
 from ..errors import UnavailableError
 from ..gen.query_pb2 import Query, QueryResult
 from ..gen.transaction_pb2 import Transaction, TransactionResult
 from ..transport.outcomes import outcome_unknown
 from ..transport.watchdog import Watchdog
+from ..transport.writer import is_redis_full
 from ..transport.writes import new_id
 from .large_messages import PART_LENGTH
 
 T = TypeVar("T")
 
-#: The loss of a machine can pause a busy mesh for about 10 s.
 PUBLISH_SECONDS = 15.0
 #: How often a waiting call checks whether all nodes have exited.
 REFUSAL_CHECK_SECONDS = 0.2
@@ -49,10 +50,10 @@ def task_ids_of(message: Any) -> dict[str, str]:
 
 
 class DeadlineStore(Store):
-    """Retries calls until a common deadline, so its transactions must be idempotent.
+    """Gives its calls a common deadline.
 
-    It then raises OperationalError, which kombu does not retry. If every node refuses connections,
-    it raises UnavailableError immediately, and the application's retry policy applies.
+    It then raises OperationalError, which kombu does not retry. If every node refuses connections or
+    Redis is full, it raises UnavailableError immediately, and the application's retry policy applies.
     """
 
     def __init__(self, app: Client, seconds: float) -> None:
@@ -62,49 +63,50 @@ class DeadlineStore(Store):
         self.has_failed = False
 
     def transact(self, transaction: Transaction) -> TransactionResult:
-        result = self._run(lambda: self._app.store._transact(transaction))
+        result = self._run(partial(self._app.store._transact, transaction))
         # An upload that makes progress must not fail for its size.
         if transaction.ByteSize() >= PART_LENGTH:
             self._seconds_left = self._seconds
         return result
 
     def query(self, queue: str, queries: Sequence[Query]) -> list[QueryResult]:
-        return self._run(lambda: self._app.store._query(queue, queries))
+        return self._run(partial(self._app.store._query, queue, queries))
 
-    def _run(self, call: Callable[[], Awaitable[T]]) -> T:
+    def _run(self, call: Callable[[float], Awaitable[T]]) -> T:
         try:
             return self._app.connection.background.run(self._until_deadline(call))
         except (OperationalError, UnavailableError):
             self.has_failed = True
             raise
 
-    async def _until_deadline(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def _until_deadline(self, call: Callable[[float], Awaitable[T]]) -> T:
         mesh, now = self._app.connection.mesh, self._app.connection.outage.now
         deadline = now() + self._seconds_left
-        cause: UnavailableError | None = None
 
         async def watch() -> Exception:
             while now() < deadline:
                 if await mesh.is_refused():
-                    return outcome_unknown()
+                    return ConnectionRefusedError()
                 await asyncio.sleep(min(deadline - now(), REFUSAL_CHECK_SECONDS))
-            reason = f"the mesh did not confirm the message within {self._seconds:g} s"
-            if cause is not None and cause.code == "overloaded":
-                reason += f" ({cause})"
-            error: Exception = OperationalError(f"{reason}: it may or may not be stored")
+            error = self._failure()
             if not self._app.channels.handshakes.has_succeeded:
                 self._app.channels.add_hint(error)
-            error.__cause__ = cause
             return error
 
         await mesh.require_listener()
         try:
             with Watchdog(min(self._seconds_left, REFUSAL_CHECK_SECONDS), watch):
-                while True:
-                    try:
-                        return await call()
-                    except UnavailableError as error:
-                        cause = error
-                    await asyncio.sleep(RETRY_SECONDS)
+                return await call(deadline - now())
+        except ConnectionRefusedError:
+            raise outcome_unknown() from None
+        except UnavailableError as error:
+            if is_redis_full(error):
+                raise
+            raise self._failure(f" ({error})") from error
         finally:
             self._seconds_left = deadline - now()
+
+    def _failure(self, cause: str = "") -> Exception:
+        reason = f"the mesh did not confirm the message within {self._seconds:g} s{cause}"
+        error: Exception = OperationalError(f"{reason}: it may or may not be stored")
+        return error

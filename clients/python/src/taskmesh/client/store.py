@@ -9,16 +9,16 @@ import asyncio
 import logging
 import secrets
 import uuid
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, Any, Unpack
 
-from ..errors import TaskmeshError, UnavailableError
 from ..gen.query_pb2 import Query, QueryQueueRequest, QueryResult, VariableRange
 from ..gen.task_service_pb2 import WatchTasksRequest, WatchTasksResponse
 from ..gen.transaction_pb2 import (
     Change,
+    Condition,
     NoticeChange,
     SetChange,
     SubmitChange,
@@ -26,15 +26,14 @@ from ..gen.transaction_pb2 import (
     TransactionResult,
     TransactRequest,
     VariableRef,
+    VariableTest,
 )
 from ..times import Duration
 from ..transport.batcher import Batch, Batcher, BatchResponse
 from ..transport.connection import Connection
 from ..transport.forks import PerProcess
-from ..transport.node import Method
-from ..transport.outages import until_available
-from ..transport.outcomes import error_of, outcome_unknown
-from ..transport.writer import name_writer, until_admitted
+from ..transport.outcomes import error_of
+from ..transport.writer import name_writer, until_admitted, until_available
 from ..transport.writes import new_id
 from .option_values import optional_ms
 
@@ -43,7 +42,6 @@ if TYPE_CHECKING:
 
 #: The most queries in a call, and the most variables in a page.
 PAGE_SIZE = 1_000
-RETRY_SECONDS = 0.1
 #: The mesh recognizes a resent call for 15 minutes.
 MAX_RESEND_SECONDS = 600.0
 #: See `TransactRequest.call_ids`.
@@ -111,6 +109,17 @@ class Store:
         """Writes a variable of the queue, or deletes it if `text` is None."""
         self.transact(Transaction(queue=queue, changes=[self.set_change(key, text, ttl)]))
 
+    def set_if_unset(
+        self, queue: str, texts: Mapping[str, str], ttl: Duration | None = None
+    ) -> bool:
+        """Writes all of these variables, or none if one of them exists. Returns whether it did."""
+        return self.transact(_setting_if_unset(queue, texts, ttl)).applied
+
+    async def aset_if_unset(
+        self, queue: str, texts: Mapping[str, str], ttl: Duration | None = None
+    ) -> bool:
+        return (await self.atransact(_setting_if_unset(queue, texts, ttl))).applied
+
     def publish(self, queue: str, text: str) -> None:
         """Sends a notice to the queue's subscribers."""
         self.transact(Transaction(queue=queue, changes=[self.publish_change(text)]))
@@ -156,33 +165,49 @@ class Store:
         request.id, request.accepts_unknown_type = new_id(), True
         return Change(submit=SubmitChange(request=request, external_id=external_id))
 
-    async def _transact(self, transaction: Transaction) -> TransactionResult:
+    async def _transact(
+        self, transaction: Transaction, retry_for: float | None = None
+    ) -> TransactionResult:
+        """:param retry_for: replaces the connection's"""
         sessions = self._held_session if transaction.max_wait_ms else self._session
         # The app may have been closed or redirected.
         if (session := sessions.get()).mesh is not self._connection().mesh:
             sessions.pop()
             session = sessions.get()
 
-        def send() -> Awaitable[TransactionResult]:
+        def send(_is_repeat: bool) -> Awaitable[TransactionResult]:
             name_writer(transaction)
-            return session.send(transaction)
+            return session.send(transaction, retry_for)
 
-        return await until_admitted(partial(until_available, send, is_idempotent=False))
+        return await until_admitted(send, is_idempotent=False)
 
-    async def _query(self, queue: str, queries: Sequence[Query]) -> list[QueryResult]:
+    async def _query(
+        self, queue: str, queries: Sequence[Query], retry_for: float | None = None
+    ) -> list[QueryResult]:
         connection = self._connection()
         results: list[QueryResult] = []
-        while page := queries[len(results) : len(results) + PAGE_SIZE]:
+
+        def read(page: Sequence[Query]) -> Awaitable[Any]:
             request = QueryQueueRequest(name=queue, queries=page)
-            read = partial(
-                _call,
-                connection,
+            return connection.mesh.call(
                 lambda node: node.queues.QueryQueue,
-                request,
-                connection.retry_for,
+                lambda _: request,
+                retry_for=connection.retry_for if retry_for is None else retry_for,
+                waits_out_unavailability=True,
             )
-            results += (await until_available(read)).results
+
+        while page := queries[len(results) : len(results) + PAGE_SIZE]:
+            results += (await until_available(partial(read, page))).results
         return results
+
+
+def _setting_if_unset(queue: str, texts: Mapping[str, str], ttl: Duration | None) -> Transaction:
+    tests = [VariableTest(variable=VariableRef(key=key)) for key in texts]
+    return Transaction(
+        queue=queue,
+        conditions=[Condition(negated=True, variable=test) for test in tests],
+        changes=[Store.set_change(key, text, ttl) for key, text in texts.items()],
+    )
 
 
 class Subscription:
@@ -239,7 +264,7 @@ class Session:
     """
 
     def __init__(self, connection: Connection, is_held: bool) -> None:
-        self._connection, self.mesh = connection, connection.mesh
+        self.mesh = connection.mesh
         self._call_options: dict[str, Any] = (
             {"first_try_seconds": HELD_TRY_SECONDS, "checks_leader": False}
             if is_held
@@ -255,16 +280,18 @@ class Session:
         #: The IDs of the last call that got a response, and of those after it.
         self._call_ids: list[str] = []
 
-    def send(self, transaction: Transaction) -> asyncio.Future[TransactionResult]:
+    def send(
+        self, transaction: Transaction, retry_for: float | None
+    ) -> asyncio.Future[TransactionResult]:
         # With a common key, one call is in flight and later transactions share the next.
-        return self._batcher.add(transaction, "session")
+        return self._batcher.add(transaction, "session", retry_for)
 
     async def _send_all(self, batch: Batch[Transaction]) -> BatchResponse[TransactionResult]:
-        results = await self._send_call(batch.items, batch.retry_for)
+        results = await self._send_call(batch.items, batch)
         # A copy of this process, as from a serverless snapshot, has continued the session.
         if displaced := [at for at, result in enumerate(results) if _is_displaced(result)]:
             self._start()
-            resent = await self._send_call([batch.items[at] for at in displaced], batch.retry_for)
+            resent = await self._send_call([batch.items[at] for at in displaced], batch)
             for at, result in zip(displaced, resent, strict=True):
                 results[at] = result
         return BatchResponse(
@@ -272,7 +299,7 @@ class Session:
         )
 
     async def _send_call(
-        self, transactions: list[Transaction], retry_for: float
+        self, transactions: list[Transaction], batch: Batch[Transaction]
     ) -> list[TransactionResult]:
         self._sequence += 1
         self._call_ids = [*self._call_ids, secrets.token_hex(8)][-MAX_CALL_IDS:]
@@ -284,12 +311,13 @@ class Session:
             sequence=self._sequence,
             settled_through=self._sequence - 1,
         )
-        response = await _call(
-            self._connection,
+        response = await self.mesh.call(
             lambda node: node.queues.Transact,
-            request,
-            min(retry_for, MAX_RESEND_SECONDS),
+            lambda _: request,
+            retry_for=min(batch.retry_for, MAX_RESEND_SECONDS),
             is_write=True,
+            waits_out_rate_limit=batch.is_split,
+            waits_out_unavailability=True,
             **self._call_options,
         )
         del self._call_ids[:-1]
@@ -298,33 +326,3 @@ class Session:
 
 def _is_displaced(result: TransactionResult) -> bool:
     return (result.rejected.code, result.rejected.field) == ("key_reused", "session")
-
-
-async def _call(
-    connection: Connection,
-    method: Method,
-    request: Any,
-    retry_for: float,
-    is_write: bool = False,
-    **options: Any,
-) -> Any:
-    """Unlike `Mesh.call`, it also retries temporary rejections, as while Redis is rebuilt."""
-    now = connection.outage.now
-    deadline, may_be_applied = now() + retry_for, False
-    while True:
-        try:
-            return await connection.mesh.call(
-                method,
-                lambda _: request,
-                retry_for=deadline - now(),
-                is_write=is_write,
-                **options,
-            )
-        except TaskmeshError as error:
-            may_be_applied |= is_write and error.code == "outcome_unknown"
-            pause = error.retry_after or RETRY_SECONDS
-            if not isinstance(error, UnavailableError) or now() + pause >= deadline:
-                if may_be_applied:
-                    raise outcome_unknown() from error
-                raise
-        await asyncio.sleep(pause)

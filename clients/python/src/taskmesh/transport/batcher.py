@@ -10,7 +10,7 @@ import asyncio
 import uuid
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
@@ -40,8 +40,8 @@ MAX_WAITING_BYTES = 128 * KIB * KIB
 #: The share of its timeout that a write may spend here. The rest is for the leader's queue.
 MAX_WAIT_SHARE = 0.75
 OUTAGE_CODES = ("no_leader", "no_node")
-#: A call has the deadline of its oldest write, so much younger ones go into the next call.
-MAX_AGE_GAP_SECONDS = 1.0
+#: A call has the deadline of its first write, so those with a very different one go into the next.
+MAX_DEADLINE_GAP_SECONDS = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +55,8 @@ class Batch(Generic[Item]):
     was_sent: bool = False
     #: One for each item, in order.
     deliveries: Sequence[Delivery] = ()
+    #: If so, it waits out a rate limit, which counts calls: the caller did not ask for the split.
+    is_split: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +72,10 @@ class Write(Generic[Item, Result]):
     item: Item
     key: str
     size_bytes: int
-    added_at: float
+    #: The leader must start on it by this time.
+    deadline: float
+    #: It is rejected if it is still waiting here at this time.
+    expires_at: float
     result: asyncio.Future[Result]
     delivery: Delivery
 
@@ -109,7 +114,6 @@ class Batcher(Generic[Item, Result]):
         self._adds_tasks = adds_tasks
         self._send, self._retry_for, self._expires = send, retry_for, expires
         self._now = now
-        self._max_wait = MAX_WAIT_SHARE * retry_for
         self._loop = asyncio.get_running_loop()
         self._sender = str(uuid.uuid4())
         self._waiting: deque[Write[Item, Result]] = deque()
@@ -127,14 +131,23 @@ class Batcher(Generic[Item, Result]):
         #: Whether the latest call found no working leader, so that overload is not why writes wait.
         self._is_outage = False
 
-    def add(self, item: Item, key: str = "") -> asyncio.Future[Result]:
-        """:param key: concurrent calls can overtake each other, so each key is in at most one"""
+    def add(
+        self, item: Item, key: str = "", retry_for: float | None = None
+    ) -> asyncio.Future[Result]:
+        """:param key: concurrent calls can overtake each other, so each key is in at most one
+        :param retry_for: replaces the batcher's. The write may wait here for all of that time
+        """
         if len(self._waiting) >= MAX_WAITING_ITEMS or self._waiting_bytes >= MAX_WAITING_BYTES:
             reason = "not accepted: too many submissions or steps are waiting"
             raise UnavailableError("overloaded", reason, retry_after=1.0)
         result: asyncio.Future[Result] = self._loop.create_future()
         delivery = current_delivery.get() or Delivery()
-        write = Write(item, key, item.ByteSize(), self._now(), result, delivery)
+        now = self._now()
+        if retry_for is None:
+            deadline, expires_at = now + self._retry_for, now + MAX_WAIT_SHARE * self._retry_for
+        else:
+            deadline = expires_at = now + retry_for
+        write = Write(item, key, item.ByteSize(), deadline, expires_at, result, delivery)
         self._waiting.append(write)
         self._waiting_keys[key] += 1
         self._waiting_bytes += write.size_bytes
@@ -168,8 +181,8 @@ class Batcher(Generic[Item, Result]):
             self._behind = None
             behind._schedule()
         if self._expires and self._waiting and self._expiry is None:
-            expires_at = self._waiting[0].added_at + self._max_wait
-            self._expiry = self._loop.call_later(expires_at - self._now(), self._on_expiry)
+            seconds = self._waiting[0].expires_at - self._now()
+            self._expiry = self._loop.call_later(seconds, self._on_expiry)
 
     def _on_expiry(self) -> None:
         self._expiry = None
@@ -177,9 +190,9 @@ class Batcher(Generic[Item, Result]):
 
     def _reject_expired(self) -> None:
         """Unlike the caller's own timeout, this error guarantees that nothing was sent."""
-        cutoff = self._now() - self._max_wait
-        while self._waiting and self._waiting[0].added_at <= cutoff:
-            reason = f"not accepted: it waited {self._max_wait:g} s behind other writes"
+        now = self._now()
+        while self._waiting and self._waiting[0].expires_at <= now:
+            reason = "not accepted: it waited too long behind other writes"
             code = "no_leader" if self._is_outage else "overloaded"
             self._pop().settle(UnavailableError(code, reason, retry_after=1.0))
 
@@ -202,7 +215,8 @@ class Batcher(Generic[Item, Result]):
             if write.key in self._keys_in_flight or (self._calls and total_bytes > free_bytes):
                 break
             if writes and (
-                total_bytes > max_bytes or write.added_at - writes[0].added_at > MAX_AGE_GAP_SECONDS
+                total_bytes > max_bytes
+                or abs(write.deadline - writes[0].deadline) > MAX_DEADLINE_GAP_SECONDS
             ):
                 break
             writes.append(self._pop())
@@ -220,9 +234,9 @@ class Batcher(Generic[Item, Result]):
     async def _call(
         self, writes: list[Write[Item, Result]], keys: set[str], is_split: bool
     ) -> None:
-        waited = self._now() - writes[0].added_at if self._expires else 0.0
+        retry_for = writes[0].deadline - self._now() if self._expires else self._retry_for
         try:
-            await self._send_or_split(writes, self._retry_for - waited, is_split)
+            await self._send_or_split(writes, retry_for, is_split)
         finally:
             self._keys_in_flight -= keys
             if call := asyncio.current_task():
@@ -240,9 +254,9 @@ class Batcher(Generic[Item, Result]):
         """Settles the writes. If a proxy rejects them as too large, they are sent in halves."""
         deadline = self._now() + retry_for
         items, deliveries = [write.item for write in writes], [write.delivery for write in writes]
-        batch = Batch(items, self._sender, retry_for, was_sent, deliveries)
+        batch = Batch(items, self._sender, retry_for, was_sent, deliveries, is_split)
         try:
-            response = await (self._send_with_rate_limit(batch) if is_split else self._send(batch))
+            response = await self._send(batch)
             self._is_outage = False
             self._credit_bytes = response.credit_bytes or DEFAULT_CREDIT_BYTES
             self._max_call_bytes = min(MAX_CALL_BYTES, int(self._max_call_bytes * CALL_GROWTH))
@@ -268,15 +282,3 @@ class Batcher(Generic[Item, Result]):
         middle = len(writes) // 2
         for half in (writes[:middle], writes[middle:]):
             await self._send_or_split(half, deadline - self._now(), is_split=True, was_sent=True)
-
-    async def _send_with_rate_limit(self, batch: Batch[Item]) -> BatchResponse[Result]:
-        """Waits out a rate limit, which counts calls: the caller did not ask for the split."""
-        while True:
-            try:
-                return await self._send(batch)
-            except TaskmeshError as error:
-                wait = error.retry_after
-                if error.code != "rate_limited" or not wait or wait >= batch.retry_for:
-                    raise
-                await asyncio.sleep(wait)
-                batch = replace(batch, retry_for=batch.retry_for - wait)

@@ -9,7 +9,6 @@ from functools import partial
 from typing import Any, TypeVar, cast
 
 from ..errors import TaskmeshError, TimedOutError, invalid
-from ..gen.cluster_service_pb2 import GetClusterRequest
 from ..gen.steps_pb2 import SendEventRequest, StepWrite
 from ..gen.task_pb2 import Task
 from ..gen.task_service_pb2 import GetTaskRequest, SubmitTaskRequest, SubmitTaskResponse
@@ -26,9 +25,8 @@ from .forks import PerProcess
 from .mesh import Mesh
 from .node import Method
 from .outage_clock import OutageClock
-from .outages import until_available, waits_out_outages
 from .transfer_clock import TransferClock
-from .writer import name_writer, until_admitted
+from .writer import name_writer, until_admitted, until_available, waits_out_outages
 from .writes import Writes
 
 T = TypeVar("T")
@@ -119,11 +117,7 @@ class Connection:
             raise invalid("data", f"{rule}: pass a reference, or raise limits.bodyBytes")
 
     async def _read_data_limit(self) -> int:
-        request = GetClusterRequest(without_counts=True)
-        cluster = await self.mesh.call(
-            lambda node: node.cluster.GetCluster, lambda _: request, retry_for=0
-        )
-        return int(cluster.max_data_bytes)
+        return (await self.mesh.read_cluster(retry_for=0)).max_data_bytes
 
     def after_submitting(self, ids: Iterable[str]) -> None:
         """Called on the submitter's thread, where the eager mode runs the new tasks."""
@@ -188,7 +182,9 @@ class Connection:
         is_resend: bool = False,
     ) -> T:
         """Like `timed`, for a call that adds data. That of a task outlasts a full Redis."""
-        return await until_admitted(lambda: self.timed(until_available(send), is_resend), is_child)
+        return await until_admitted(
+            lambda is_repeat: self.timed(send(), is_resend or is_repeat), is_child
+        )
 
     async def timed(self, work: Coroutine[Any, Any, T], is_resend: bool = False) -> T:
         """Applies the timeout. Run it as a separate task in the background loop."""

@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 from grpclib.const import Status
 
 from ..errors import RefusedError, TaskmeshError, UnavailableError
-from ..gen.cluster_service_pb2 import GetClusterRequest
+from ..gen.cluster_service_pb2 import GetClusterRequest, GetClusterResponse
 from ..gen.operation_pb2 import Operation
 from .channel import Channel, Channels, RpcError
 from .clocks import LogClock, monotonic
@@ -26,7 +26,6 @@ from .dial import seeds_of
 from .known_members import known_members, remember_members
 from .node import CONNECT_SECONDS, Method, Node, Reachability
 from .outage_clock import OutageClock
-from .outages import until_available
 from .outcomes import (
     CallOutcome,
     classify_failure,
@@ -38,6 +37,7 @@ from .outcomes import (
 from .transfer_clock import TransferClock
 from .versions import MINIMUM_VERSION, UPGRADE, version_error
 from .watchdog import Watchdog
+from .writer import until_available
 
 T = TypeVar("T")
 
@@ -61,6 +61,7 @@ PROXY_TIMEOUT_TTL_SECONDS, MIN_PROXY_TIMEOUT_SECONDS = 600.0, 0.9
 FIRST_BACKOFF_SECONDS, MAX_BACKOFF_SECONDS = 0.025, 0.1
 #: How long an operation stays valid, which is far longer than it is retried.
 OPERATION_LIFETIME_MS = 120_000
+CLUSTER_QUERY = GetClusterRequest(without_counts=True)
 
 
 class HeartbeatTimeout(Exception):
@@ -113,10 +114,11 @@ class Mesh:
         first_try_seconds: float = TRY_TIMEOUT_SECONDS,
         stream: Method | None = None,
         on_delivery: Callable[[int], None] | None = None,
-        checks_version: bool = True,
         checks_leader: bool = True,
+        waits_out_rate_limit: bool = False,
+        waits_out_unavailability: bool = False,
     ) -> Any:
-        """Calls a node, with retries, and returns its response.
+        """Calls a node and returns its response. This is the only loop that resends a call.
 
         :param request: builds the request, given whether it may already have reached a node
         :param retry_for: how long new tries may start
@@ -125,24 +127,26 @@ class Mesh:
         :param stream: the stream that carries `method`
         :param on_delivery: replaces `Delivery.count` of the current call
         :param checks_leader: if not, a known leader is checked only with the members
+        :param waits_out_rate_limit: whether it tries again after "rate_limited"
+        :param waits_out_unavailability: the same after an UnavailableError, as while Redis is rebuilt
         """
         if on_delivery is None and is_write and (delivery := current_delivery.get()):
             on_delivery = delivery.count
         deadline, lost_responses = self.now() + retry_for, 0
-        if checks_version and self._version < MINIMUM_VERSION:
-            # Concurrent calls share the discovery, which keeps their order.
-            await self._refresh_leader()
-            if self._version < MINIMUM_VERSION:
-                await self._read_version(deadline, is_write)
         heartbeat_timeout, try_timeout = HEARTBEAT_TIMEOUT_SECONDS, first_try_seconds
         backoff = FIRST_BACKOFF_SECONDS
         was_sent = may_be_applied = False
         error: TaskmeshError = no_node(f"cannot connect to {', '.join(self._nodes)}")
         while True:
             if checks_leader or self._leader is None:
+                # Concurrent calls share the discovery, which keeps their order.
                 await self._refresh_leader()
+            pause = backoff
             for node in self._nodes_by_preference(is_write):
                 if not await self._is_reachable(node):
+                    continue
+                if self._version < MINIMUM_VERSION and (problem := await self._check_version(node)):
+                    error = problem
                     continue
                 sent_at, message = monotonic(), request(was_sent)
                 if on_delivery is not None:
@@ -169,9 +173,16 @@ class Mesh:
                     self._record_proxy_timeout(failure, monotonic() - sent_at)
                     outcome, error = classify_failure(failure)
                     if outcome is CallOutcome.REJECTED:
+                        is_limited = error.code == "rate_limited"
+                        is_unavailable = isinstance(error, UnavailableError)
+                        pause = error.retry_after or MAX_BACKOFF_SECONDS
+                        if self.now() + pause < deadline and (
+                            (is_limited and waits_out_rate_limit)
+                            or (is_unavailable and waits_out_unavailability)
+                        ):
+                            break
                         # A temporary rejection does not reveal the outcome of an earlier try.
-                        is_temporary = isinstance(error, UnavailableError)
-                        if may_be_applied and (is_temporary or error.code == "rate_limited"):
+                        if may_be_applied and (is_unavailable or is_limited):
                             error = outcome_unknown()
                         raise self._with_hint(error) from failure
                     was_sent = True
@@ -183,15 +194,15 @@ class Mesh:
                         may_be_applied, lost_responses = is_write, lost_responses + 1
                         node.avoided_until = monotonic() + AVOID_SECONDS
                         break
-            if self.now() + backoff >= deadline:
+            if self.now() + pause >= deadline:
                 if may_be_applied:
                     raise outcome_unknown()
-                problem = self._channels.handshakes.problem_of(self._nodes)
-                if problem is not None and error.code == "no_node":
-                    error = no_node(problem)
+                reason = self._channels.handshakes.problem_of(self._nodes)
+                if reason is not None and error.code == "no_node":
+                    error = no_node(reason)
                 error = self._with_hint(error)
                 raise not_accepted(error) if is_write else error
-            await asyncio.sleep(backoff * random.uniform(1, 2))
+            await asyncio.sleep(pause + random.uniform(0, backoff))
             backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)
             try_timeout = max(first_try_seconds, min(2 * try_timeout, MAX_TRY_TIMEOUT_SECONDS))
 
@@ -209,29 +220,30 @@ class Mesh:
     async def require_version(self, field: str, retry_for: float, version: int) -> None:
         """Nodes of the previous release would silently ignore the field."""
         if self._version < version:
-            await self._read_version(self.now() + retry_for, is_write=True)
+            self._version = (await self.read_cluster(retry_for)).version
         if self._version < version:
             message = f"{field} requires mesh version {version}: {UPGRADE}, or omit it"
             raise UnavailableError("not_upgraded", message, field=field, retry_after=1.0)
 
-    async def _read_version(self, deadline: float, is_write: bool) -> None:
-        """Waits for the minimum version, which a mesh that is starting has yet to reach."""
+    async def read_cluster(self, retry_for: float) -> GetClusterResponse:
+        cluster: GetClusterResponse = await self.call(
+            lambda node: node.cluster.GetCluster, lambda _: CLUSTER_QUERY, retry_for=retry_for
+        )
+        return cluster
+
+    async def _check_version(self, node: Node) -> TaskmeshError | None:
+        """Returns why no call may be sent yet. A mesh that is starting has a low version too."""
         try:
-            while True:
-                cluster = await self.call(
-                    lambda node: node.cluster.GetCluster,
-                    lambda _: GetClusterRequest(without_counts=True),
-                    retry_for=deadline - self.now(),
-                    checks_version=False,
-                )
-                self._version = cluster.version
-                if cluster.version >= MINIMUM_VERSION:
-                    return
-                if self.now() + MAX_BACKOFF_SECONDS >= deadline:
-                    raise version_error(cluster)
-                await asyncio.sleep(MAX_BACKOFF_SECONDS)
-        except UnavailableError as error:
-            raise not_accepted(error) if is_write else error from error.__cause__
+            cluster = await node.call(
+                lambda node: node.cluster.GetCluster, CLUSTER_QUERY, TRY_TIMEOUT_SECONDS
+            )
+        except RpcError as failure:
+            outcome, error = classify_failure(failure)
+            if outcome is CallOutcome.REJECTED:
+                raise self._with_hint(error) from failure
+            return error
+        self._version = cluster.version
+        return version_error(cluster) if cluster.version < MINIMUM_VERSION else None
 
     async def with_log_time_expiry(self, send: Callable[[int], Awaitable[T]]) -> T:
         """Sends a request with an expiry, and resends it once if it is rejected for clock skew."""
@@ -466,9 +478,9 @@ class Mesh:
     async def _query_leader(self, node: Node, timeout: float = DISCOVERY_TIMEOUT_SECONDS) -> bool:
         if not await self._is_reachable(node):
             return False
-        request, sent_at = GetClusterRequest(without_counts=True), monotonic()
+        sent_at = monotonic()
         try:
-            cluster = await node.call(lambda node: node.cluster.GetCluster, request, timeout)
+            cluster = await node.call(lambda node: node.cluster.GetCluster, CLUSTER_QUERY, timeout)
         except RpcError:
             return False
         self._update_members([member.address for member in cluster.members])

@@ -1,4 +1,8 @@
-"""Lets a write name the running attempt that makes it, and wait while a full Redis rejects it."""
+"""Lets a write name the running attempt that makes it, and wait for as long as that attempt lives.
+
+Any attempt waits for a full Redis. A workflow also waits out an outage, so that it never compensates
+for one. Other callers get one try here, and only the deadline of `Mesh.call`.
+"""
 
 from __future__ import annotations
 
@@ -7,17 +11,18 @@ import logging
 import time
 import weakref
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any, ClassVar, TypeVar
 
-from ..errors import TaskmeshError, UnavailableError, sources_of
+from ..errors import TaskmeshError, UnavailableError, is_temporary, sources_of
 
 T = TypeVar("T")
 
 logger = logging.getLogger("taskmesh")
 
 RETRY_SECONDS = 1.0
+OUTAGE_RETRY_SECONDS = 0.2
 #: For how long new attempts of a type are untracked, after one has written outside its context.
 UNTRACKED_SECONDS = 60.0
 
@@ -119,42 +124,76 @@ def excuses(task_type: str, error: BaseException) -> bool:
     return True
 
 
-async def until_admitted(send: Callable[[], Awaitable[T]], is_child: bool = False) -> T:
-    """`send` must call `name_writer`. The mesh rejects the write once its attempt has ended."""
+def waits_out_outages() -> bool:
+    writer = current_writer.get(None)
+    return writer is not None and writer.is_workflow and not writer.has_finished
+
+
+async def until_available(call: Callable[[], Awaitable[T]]) -> T:
+    """For a call that adds no data."""
+    while True:
+        try:
+            return await call()
+        except TaskmeshError as error:
+            if not await _waits_out(error, is_idempotent=True):
+                raise
+
+
+async def until_admitted(
+    send: Callable[[bool], Awaitable[T]], is_child: bool = False, is_idempotent: bool = True
+) -> T:
+    """:param send: learns whether an earlier try may have been applied. It must call `name_writer`,
+    so that the mesh rejects the write once its attempt has ended
+    """
     writer, is_guess = active_writer(), _is_context_unknown()
     ended: list[Writer | None] = []
+    is_repeat = False
     while True:
-        try:
-            if writer is None:
-                return await send()
-            with writing_as(writer):
-                return await _send_as(writer, send, is_child, is_guess)
-        except UnavailableError as error:
-            if not is_redis_full(error):
-                raise
-            ended.append(writer)
-            writer = next((one for one in _untracked.copy() if one not in ended), None)
-            if writer is None or not is_guess:
-                _rejections.add(error)
-                raise
+        with writing_as(writer) if writer else nullcontext():
+            if writer and writer.pauses:
+                await _join_pause(writer, is_child, is_guess)
+            try:
+                return await send(is_repeat)
+            except TaskmeshError as error:
+                if writer and is_reserve_exhausted(error):
+                    _start_pause(writer)
+                elif isinstance(error, UnavailableError) and is_redis_full(error):
+                    ended.append(writer)
+                    writer = next((one for one in _untracked.copy() if one not in ended), None)
+                    if writer is None or not is_guess:
+                        _rejections.add(error)
+                        raise
+                elif await _waits_out(error, is_idempotent):
+                    is_repeat = True
+                else:
+                    raise
 
 
-async def _send_as(
-    writer: Writer, send: Callable[[], Awaitable[T]], is_child: bool, is_guess: bool
-) -> T:
+async def _waits_out(error: TaskmeshError, is_idempotent: bool) -> bool:
+    """Pauses and returns True if a workflow must repeat the call."""
+    is_full = is_reserve_exhausted(error) or is_redis_full(error)
+    if is_full or not is_temporary(error) or error.code == "not_upgraded":
+        return False
+    if error.code == "outcome_unknown" and not is_idempotent:
+        return False
+    writer = current_writer.get(None)
+    if writer is None or not waits_out_outages() or writer.is_stopped():
+        return False
+    await asyncio.sleep(max(OUTAGE_RETRY_SECONDS, error.retry_after or 0))
+    return True
+
+
+def _start_pause(writer: Writer) -> None:
     loop = asyncio.get_running_loop()
-    while True:
-        if pause := writer.pauses.get(loop):
-            if not is_guess:
-                writer.before_wait(is_child)
-            for one in _untracked.copy() if is_guess else [writer]:
-                one.on_wait()
-            await asyncio.shield(pause)
-        try:
-            return await send()
-        except UnavailableError as error:
-            if not is_reserve_exhausted(error):
-                raise
-        if loop not in writer.pauses:
-            pause = writer.pauses[loop] = loop.create_task(asyncio.sleep(RETRY_SECONDS))
-            pause.add_done_callback(lambda _: writer.pauses.pop(loop))
+    if loop not in writer.pauses:
+        pause = writer.pauses[loop] = loop.create_task(asyncio.sleep(RETRY_SECONDS))
+        pause.add_done_callback(lambda _: writer.pauses.pop(loop))
+
+
+async def _join_pause(writer: Writer, is_child: bool, is_guess: bool) -> None:
+    if pause := writer.pauses.get(asyncio.get_running_loop()):
+        if not is_guess:
+            writer.before_wait(is_child)
+        for one in _untracked.copy() if is_guess else [writer]:
+            one.on_wait()
+        await asyncio.shield(pause)

@@ -144,6 +144,7 @@ class Writes:
                 is_write=True,
                 stream=lambda node: node.tasks.StreamSubmissions,
                 on_delivery=count,
+                waits_out_rate_limit=batch.is_split,
             )
             return response
 
@@ -165,6 +166,7 @@ class Writes:
             is_write=True,
             stream=lambda node: node.tasks.StreamSteps,
             on_delivery=lambda _: None,
+            waits_out_rate_limit=batch.is_split,
         )
         errors = {step.position: error_of(step.problem) for step in response.rejected}
         outcomes = [errors.get(position) for position in range(len(batch.items))]
