@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import hashlib
 import json
 import os
 import signal
@@ -17,6 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from queue import SimpleQueue
 from unittest.mock import Mock
 
 import freezegun
@@ -26,14 +28,19 @@ import redis
 import shop
 from celery import Celery, chord, group
 from celery.exceptions import ChordError, TaskRevokedError
+from grpclib.const import Status
 from kombu.common import Broadcast
 from kombu.exceptions import OperationalError
 
 from taskmesh import App, JobInfo, RefusedError, Store, UnavailableError
 from taskmesh.celery import exchanges
-from taskmesh.celery.transport import celery_worker
+from taskmesh.celery.large_messages import upload
+from taskmesh.celery.unprefixed import convert
+from taskmesh.celery.worker_state import celery_worker
 from taskmesh.gen.steps_pb2 import ListTaskStepsRequest
 from taskmesh.gen.transaction_pb2 import Transaction
+from taskmesh.transport.channel import RpcError
+from taskmesh.transport.mesh import Mesh
 from taskmesh.worker.consumer import Consumer
 
 WAIT_SECONDS = 90
@@ -606,12 +613,90 @@ def test_a_key_prefix_separates_queues_and_broadcasts(is_redis, redis_url):
         assert [take(queue) for queue in queues] == [0, 1, 2]
 
 
-def test_a_key_prefix_keeps_the_messages_of_earlier_releases():
-    stored = {"body": "old", "content-type": "text/plain", "properties": {"delivery_info": {}}}
-    change = Store.submit_change("message", stored, queue="inherited", requires=["celery"])
-    mesh.store.transact(Transaction(queue="inherited", changes=[change]))
-    with connect("staging:") as broker:
-        assert take(broker.SimpleQueue("inherited")) == "old"
+def store_unprefixed(queue, body, *labels, type="message", list=None, marks=(), **options):
+    """Stores a message as releases up to 0.6.0 did for an application with a prefix."""
+    data = {"body": body, "content-type": "text/plain", "properties": {"delivery_info": {}}}
+    data |= {"headers": {}, **dict.fromkeys(marks, True)}
+    requires = ["celery", *labels]
+    change = Store.submit_change(type, data, external_id=body[:9], requires=requires, **options)
+    change.submit.request.queue = queue
+    if list:
+        change.submit.list = list
+    if len(body) > 2**20:
+        change = upload(mesh.store, change, data)
+    mesh.store.transact(Transaction(queue=queue, changes=[change]))
+
+
+def label_of(prefix):
+    return f"celery-{hashlib.sha256(prefix.encode()).hexdigest()[:16]}"
+
+
+def waiting_in(queue):
+    tasks = mesh.list(queue=queue, status=["pending", "scheduled"], order="oldest")
+    return [task.data["body"] for task in tasks]
+
+
+def test_a_key_prefix_takes_over_the_messages_that_were_stored_without_it():
+    bodies = [str(number) for number in range(105)]
+    for body in bodies:
+        store_unprefixed("inherited", body)
+    store_unprefixed("inherited", "urgent", priority=9)
+    store_unprefixed("inherited", "later", delay=600)
+    store_unprefixed("inherited", large := "x" * 2**21, label_of("shop-"), list="celery")
+    store_unprefixed("inherited", "foreign", label_of("blog-"), list="celery")
+    due_at = mesh.find(queue="inherited", status="scheduled").run_at
+
+    with connect("shop-") as first, connect("shop-") as second, ThreadPoolExecutor() as threads:
+        list(threads.map(lambda one: convert(one.transport.broker, "inherited"), [first, second]))
+        queue = first.SimpleQueue("inherited")
+        received = [take(queue) for _ in range(len(bodies) + 2)]
+
+    assert received == ["urgent", *bodies, large]
+    eventually(lambda: waiting_in("shop-inherited") == ["later"])
+    assert mesh.find(queue="shop-inherited", status="scheduled").run_at == due_at
+    assert waiting_in("inherited") == ["foreign"]
+
+
+@pytest.mark.parametrize("owner", ["mark", "claim", "other tasks"])
+def test_a_key_prefix_leaves_the_messages_of_another_application(owner, monkeypatch):
+    name = f"kept-{owner[:4]}"
+    store_unprefixed(name, "theirs", type="blog.post")
+    store_unprefixed(name, "ours", label_of("shop-"))
+    if owner == "mark":
+        store_unprefixed(name, "marked", list="celery", marks=["taskmesh.unprefixed"])
+    elif owner == "claim":
+        mesh.store.set(name, "kombu:application:name", "blog")
+    else:
+        monkeypatch.setattr(celery_worker, "controller", Mock(app=Mock(tasks=["shop.add"])))
+
+    with connect("shop-") as connection:
+        broker = connection.transport.broker
+        assert [convert(broker, name), convert(broker, name)] == [False, True]
+
+    eventually(lambda: waiting_in(f"shop-{name}") == ["ours"])
+    assert waiting_in(name)[0] == "theirs"
+
+
+def test_a_key_prefix_waits_for_the_messages_that_another_worker_holds(monkeypatch):
+    monkeypatch.setattr("taskmesh.celery.unprefixed.RESUME_SECONDS", 0.1)
+    for body in ("returned", "acked"):
+        store_unprefixed("held", body)
+    inbox = SimpleQueue()
+    consumer = Consumer(mesh, ["held"], inbox.put, inbox.put, labels=["celery"])
+    returned, acknowledged = (inbox.get(timeout=WAIT_SECONDS) for _ in range(2))
+    assert acknowledged.forbid_redelivery()
+
+    with connect("shop-") as broker:
+        queue = broker.SimpleQueue("held")
+        with pytest.raises(queue.Empty):
+            queue.get(timeout=0.1)
+        consumer.stop()
+        for task in (acknowledged, returned):
+            task._finish({"handed_back": "the worker stopped"})
+        assert take(queue) == "returned"
+
+    dead = eventually(lambda: mesh.find(queue="held", status="dead"))
+    assert (dead.id, waiting_in("shop-held")) == (acknowledged.id, [])
 
 
 def test_a_token_that_lacks_the_key_prefix_is_rejected():
@@ -667,19 +752,23 @@ def test_redis_options_are_honoured_or_rejected(monkeypatch):
         connect("", queue_order_strategy="priority").connect()
 
 
-@pytest.mark.parametrize("worker_pid", [0, 1], ids=["client", "worker"])
+@pytest.mark.parametrize(
+    ("worker_pid", "failure"),
+    [(0, RpcError(Status.UNAVAILABLE, "reset")), (1, UnavailableError("outcome_unknown", "lost"))],
+    ids=["by the client", "by kombu"],
+)
 @pytest.mark.parametrize("size", [1, 2**20])
-def test_a_retried_publish_stores_one_message(monkeypatch, worker_pid, size):
-    transact, lost = Store._transact, []
+def test_a_retried_publish_stores_one_message(monkeypatch, worker_pid, failure, size):
+    call, lost = Mesh._call_on_stream, []
 
-    async def lose_response(store, transaction):
-        result = await transact(store, transaction)
-        if transaction.changes[0].HasField("submit") and not lost:
-            lost.append(result)
-            raise UnavailableError("outcome_unknown", "the response was lost")
-        return result
+    async def lose_response(self, node, method, request, *limits):
+        response = await call(self, node, method, request, *limits)
+        if request.transactions[0].changes[0].HasField("submit") and not lost:
+            lost.append(response)
+            raise failure
+        return response
 
-    monkeypatch.setattr(Store, "_transact", lose_response)
+    monkeypatch.setattr(Mesh, "_call_on_stream", lose_response)
     monkeypatch.setattr(celery_worker, "pid", worker_pid)
     app = Celery(broker=url_with(TOKEN, "?global_keyprefix=my-"), set_as_current=False)
     id = app.send_task("once", ["x" * size], queue="retried").id
@@ -690,7 +779,7 @@ def test_a_retried_publish_stores_one_message(monkeypatch, worker_pid, size):
 def test_a_publish_takes_one_hand_off_and_one_transaction(monkeypatch):
     app = Celery(broker=url_with(TOKEN, "?timeout=60"), set_as_current=False)
     app.send_task("declares", queue="counted")
-    client = app.connection().transport.app
+    client = app.connection().transport.broker.app
     background, store = client.connection.background, client.store
     monkeypatch.setattr(background, "_begin_call", hand_off := Mock())
     monkeypatch.setattr(store, "_transact", transact := Mock(wraps=store._transact))
@@ -771,7 +860,7 @@ def test_a_heartbeat_waits_in_the_background_and_is_stored_before_its_connection
 ):
     monkeypatch.setattr(celery_worker, "pid", os.getpid())
     connection = site.app.connection()
-    client, release = connection.transport.app, asyncio.Event()
+    client, release = connection.transport.broker.app, asyncio.Event()
     transact, stored = client.store._transact, []
 
     async def hold(transaction):

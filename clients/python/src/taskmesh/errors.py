@@ -216,6 +216,16 @@ def converting(field: str, value: object, expected: str) -> Iterator[None]:
         raise invalid(field, f"cannot be {shown:.200}; use {expected}") from cause
 
 
+@contextmanager
+def unless_forbidden() -> Iterator[None]:
+    """Ends the block quietly if the token does not allow one of its calls."""
+    try:
+        yield
+    except RefusedError as error:
+        if error.code != "forbidden":
+            raise
+
+
 def require_readable(message: Any, subject: str) -> None:
     """Rejects a response whose values are placeholders."""
     if message.unopened:

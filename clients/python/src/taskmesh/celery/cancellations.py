@@ -21,9 +21,10 @@ from ..client.store import Store
 from ..errors import is_temporary
 from ..gen.query_pb2 import Query, QueryResult, TaskRange, VariableRange
 from ..gen.task_pb2 import ATTEMPT_OUTCOME_FAILED, TASK_STATE_CANCELLED, Task
-from ..gen.transaction_pb2 import Condition, Transaction
+from ..gen.transaction_pb2 import Transaction
 from .large_messages import stored_message
-from .transport import LABEL, Channel, celery_worker
+from .names import LABEL
+from .worker_state import celery_worker
 
 logger = logging.getLogger(__package__)
 
@@ -47,7 +48,7 @@ class Cancellation:
     #: Belongs to the background loop. A green pool's locks must not be shared with that thread.
     reported: asyncio.Future[None]
 
-    def report(self, channel: Channel) -> None:
+    def report(self, channel: Any) -> None:
         if self.reported.cancelled():
             return
         failure = None
@@ -93,12 +94,10 @@ async def _catch_up(
     async def read(*queries: Query) -> list[QueryResult]:
         return await store._query(queue, queries)
 
-    async def write(position_ms: int | None, lock_seconds: float, *conditions: Condition) -> bool:
-        changes = [Store.set_change(LOCK, "1", lock_seconds)]
-        if position_ms is not None:
-            changes.append(Store.set_change(POSITION, str(position_ms)))
-        transaction = Transaction(queue=queue, conditions=conditions, changes=changes)
-        return (await store._transact(transaction)).applied
+    async def write(position_ms: int, lock_seconds: float) -> None:
+        lock = Store.set_change(LOCK, "1", lock_seconds)
+        position = Store.set_change(POSITION, str(position_ms))
+        await store._transact(Transaction(queue=queue, changes=[lock, position]))
 
     position, lock = (Query(variables=VariableRange(key=key)) for key in (POSITION, LOCK))
     total, known, stored, locked = await read(_range(), _range(before_ms=known_ms), position, lock)
@@ -108,8 +107,7 @@ async def _catch_up(
         return start_ms
     [newest] = await read(_range(start=-1, end=-1, limit=1))
     # After this commit, the list is complete up to the millisecond of its newest task.
-    is_free = Condition(negated=True, variable={"variable": {"key": LOCK}})
-    if not newest.tasks or not await write(None, LOCK_SECONDS, is_free):
+    if not newest.tasks or not await store.aset_if_unset(queue, {LOCK: "1"}, LOCK_SECONDS):
         return start_ms
     start_ms = _number_of(*await read(position))
     end_ms = max(start_ms, newest.tasks[0].task.finished_at_ms + 1)

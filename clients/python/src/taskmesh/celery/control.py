@@ -15,14 +15,17 @@ from kombu.utils.json import dumps, loads
 
 from ..client.store import Store
 from ..errors import RefusedError
-from ..gen.query_pb2 import Query, TaskRange
+from ..gen.query_pb2 import Query
 from ..gen.task_pb2 import TASK_STATE_DELAYED, Task
 from ..gen.task_selection_pb2 import TaskFilter
 from ..gen.task_service_pb2 import ListTasksRequest
-from ..gen.transaction_pb2 import Change, Condition, TaskRef, Transaction
+from ..gen.transaction_pb2 import Change, TaskRef, Transaction
+from .backlog import is_message, listed_tasks
+from .channel import Channel
 from .exchanges import MAX_NOTICE_BYTES
 from .large_messages import stored_message
-from .transport import DELAYED, LABEL, Channel
+from .names import DELAYED, LABEL
+from .ownership import claim_for_worker
 
 PAGE_SIZE = 100
 #: Names the worker that reports a queue's delayed tasks, so that each appears in one reply.
@@ -60,7 +63,7 @@ def _extended(original: Callable[..., Any], extension: Extension) -> Callable[..
 def _add_consumer(run: Any, channel: Channel, state: Any, queue: str, *_: Any, **__: Any) -> Any:
     # Celery replies with these errors. Later, they would stop the worker.
     channel.count_pending(queue)
-    channel.claim_for_worker(queue, state.app)
+    claim_for_worker(channel.broker, queue, state.app)
     return run()
 
 
@@ -68,7 +71,7 @@ def _revoke(run: Any, channel: Channel, state: Any, task_id: Any, *_: Any, **__:
     """Cancels in the mesh, because the worker that receives the task may not know of this."""
     reply = run()
     for queue in channel.receiver.queues:
-        _cancel(channel._store, queue, _links_of(maybe_list(task_id) or []))
+        _cancel(channel.store, queue, _links_of(maybe_list(task_id) or []))
     return reply
 
 
@@ -87,13 +90,13 @@ def _revoke_by_stamps(
         for queue in channel.receiver.queues:
             for tasks in _search(channel, queue, revoked[0] if len(revoked) == 1 else header):
                 found = [one for one in tasks if _has_stamp(one, header, revoked)]
-                _cancel(channel._store, queue, [TaskRef(id=one.id) for one in found])
+                _cancel(channel.store, queue, [TaskRef(id=one.id) for one in found])
     return reply
 
 
 def _search(channel: Channel, queue: str, value: object) -> Iterator[list[Task]]:
     """Yields pages of waiting tasks, which include those whose message has the value."""
-    connection = channel._app.connection
+    connection = channel.broker.app.connection
     # These characters are the same in JSON.
     text = max(re.findall(r"[A-Za-z0-9_-]{1,64}", str(value)), key=len, default="")
     statuses = ["TASK_STATUS_SCHEDULED", "TASK_STATUS_PENDING"]
@@ -147,24 +150,19 @@ def _links_of(ids: Iterable[str]) -> list[TaskRef]:
 
 
 def _read(channel: Channel, queue: str, tasks: list[TaskRef]) -> list[Task]:
-    results = channel._store.query(queue, [Query(task=one) for one in tasks])
-    return [one.task for result in results for one in result.tasks if channel.would_take(one.task)]
+    results = channel.store.query(queue, [Query(task=one) for one in tasks])
+    return [one.task for result in results for one in result.tasks if is_message(one.task)]
 
 
 def _delayed(channel: Channel, queue: str) -> Iterator[Task]:
-    query = Query(range=TaskRange(state=TASK_STATE_DELAYED, end=-1, limit=PAGE_SIZE))
-    while True:
-        [page] = channel._store.query(queue, [query])
-        yield from (one.task for one in page.tasks if channel.would_take(one.task))
-        if not page.cursor:
-            return
-        query.range.cursor = page.cursor
+    delayed = listed_tasks(channel.store, queue, TASK_STATE_DELAYED)
+    return (one.task for one in delayed if is_message(one.task))
 
 
 def _requests_of(channel: Channel, state: Any, queue: str, tasks: Iterable[Task]) -> Iterator[Any]:
     """Yields nothing if another worker reports the queue's delayed tasks."""
     for index, task in enumerate(tasks):
-        if index == 0 and not _becomes_reporter(channel._store, queue, state.hostname):
+        if index == 0 and not _becomes_reporter(channel.store, queue, state.hostname):
             return
         if message := stored_message(channel, task):
             message.accept = state.consumer.task_consumer.accept
@@ -174,8 +172,7 @@ def _requests_of(channel: Channel, state: Any, queue: str, tasks: Iterable[Task]
 
 
 def _becomes_reporter(store: Store, queue: str, hostname: str) -> bool:
-    change = Store.set_change(REPORTER, hostname, REPORTER_SECONDS)
-    write = Transaction(queue=queue, changes=[change])
-    if (reporter := store.get(queue, REPORTER)) is None:
-        write.conditions.append(Condition(negated=True, variable={"variable": change.set.variable}))
-    return reporter in (None, hostname) and store.transact(write).applied
+    if (reporter := store.get(queue, REPORTER)) == hostname:
+        store.set(queue, REPORTER, hostname, REPORTER_SECONDS)
+        return True
+    return reporter is None and store.set_if_unset(queue, {REPORTER: hostname}, REPORTER_SECONDS)

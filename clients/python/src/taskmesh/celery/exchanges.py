@@ -21,7 +21,14 @@ from typing import Any
 
 from ..client.base import Client
 from ..client.store import Store, Subscription
-from ..errors import RefusedError, TaskmeshError, UnavailableError, invalid, warn_once
+from ..errors import (
+    RefusedError,
+    TaskmeshError,
+    UnavailableError,
+    invalid,
+    unless_forbidden,
+    warn_once,
+)
 from ..gen.transaction_pb2 import Transaction
 from ..transport.forks import PerProcess
 from ..transport.writer import RETRY_SECONDS
@@ -111,7 +118,7 @@ class Exchanges:
                         await self._store._transact(self._write_of(key))
 
     def bindings(self, store: Store, exchange: str) -> list[Binding]:
-        # Earlier releases stored bindings without the key prefix.
+        # A stored binding may lack the key prefix. It still leads to this application's queue.
         for prefix in map(_binding_prefix, dict.fromkeys([self._scoped(exchange), exchange])):
             postponed = [key for key in self._postponed.copy() if key.startswith(prefix)]
             with self._requiring_access():
@@ -217,12 +224,9 @@ def exchanges_of(app: Client, control_queue: str, key_prefix: str) -> PerProcess
 
 
 def _write_if_allowed(store: Store, write: Transaction) -> None:
-    try:
+    # Routing by queue name needs no shared binding.
+    with unless_forbidden():
         store.transact(write)
-    except RefusedError as error:
-        # Routing by queue name needs no shared binding.
-        if error.code != "forbidden":
-            raise
 
 
 def _binding_prefix(exchange: str) -> str:

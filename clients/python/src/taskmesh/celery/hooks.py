@@ -16,7 +16,8 @@ from ..errors import message_of
 from ..transport.writer import Writer, current_writer
 from . import time_limits
 from .message import ATTEMPT, Message, unsettled
-from .transport import Transport, celery_worker
+from .transport import Transport
+from .worker_state import celery_worker
 
 if TYPE_CHECKING:
     from ..worker.consumer import HeldTask

@@ -74,7 +74,7 @@ def stored_message(channel: Any, task: Task) -> Any:
     try:
         payload = loads(task.data)
         if PARTS in payload:
-            payload = loads(download(channel._app.store, task, payload[PARTS]) or "")
+            payload = loads(download(channel.broker.app.store, task, payload[PARTS]) or "")
         return virtual.Message(payload, channel)
     except (AttributeError, KeyError, TypeError, ValueError):
         return None

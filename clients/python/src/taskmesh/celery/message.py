@@ -94,5 +94,8 @@ class Message(virtual.Message):
             task.complete()
 
 
+Callback = Callable[[Message], object]
+
+
 def requeue(task: HeldTask) -> None:
     task.release("the consumer requeued it")

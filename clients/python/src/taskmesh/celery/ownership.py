@@ -15,20 +15,28 @@ from urllib.parse import parse_qs, urlsplit
 from celery.app.amqp import AMQP
 from celery.app.control import Control
 
+from ..client.base import Client
 from ..client.store import Store
 from ..errors import UnavailableError, invalid
-from ..gen.transaction_pb2 import Condition, Transaction
+from .broker import Broker
+from .names import mesh_name
 
 KEY_PREFIX = "kombu:application:"
 #: The names of a module that runs as a script, and of Celery's fallback application.
 ANONYMOUS = ("__main__", "default")
 LOOPBACK = (None, "127.0.0.1", "::1")
+#: Such a queue is named after its worker, and must leave nothing behind.
+WORKER_DIRECT_SUFFIX = ".dq2"
+MAX_CACHED_CLAIMS = 10_000
+NAME, RESULT_BACKEND = "name", "result backend"
 
 #: Pairs of a property and its value, for those properties that a process knows.
 Identity = tuple[tuple[str, str], ...]
 
 #: The application that is sending a task or a command. kombu's shared connections do not know it.
 publisher: ContextVar[Any] = ContextVar("taskmesh_publisher", default=None)
+#: The queues that belong to an application of this process.
+_claims: set[tuple[Client, str, str, Identity, bool]] = set()
 
 
 @functools.cache
@@ -58,8 +66,8 @@ def name_of(app: Any, task_name: str | None = None) -> str | None:
     return app.main if is_pending or any(not one.startswith("celery.") for one in tasks) else None
 
 
-def identity_of(app: Any, name: str | None) -> Identity:
-    pairs = ("name", None if name in ANONYMOUS else name), ("result backend", _results_of(app))
+def _identity_of(app: Any, name: str | None) -> Identity:
+    pairs = (NAME, None if name in ANONYMOUS else name), (RESULT_BACKEND, _results_of(app))
     return tuple((key, value) for key, value in pairs if value)
 
 
@@ -76,19 +84,46 @@ def _results_of(app: Any) -> str | None:
     return None
 
 
-def claim(store: Store, queue: str, scope: str, identity: Identity, is_checked: bool) -> None:
+def claim_for_worker(broker: Broker, queue: str, app: Any) -> None:
+    """Remote control comes second, so that a worker on a foreign queue does not take it."""
+    # Only a client may omit the application's name.
+    name = app.main or "unset"
+    claim(broker, broker.app.store, queue, app, name)
+    if app.conf.worker_enable_remote_control:
+        claim(broker, broker.app.store, None, app, name)
+
+
+def claim(broker: Broker, store: Store, queue: str | None, app: Any, app_name: str | None) -> None:
+    """:param queue: None for remote control
+    :raises RefusedError: if it belongs to another Celery application
+    """
+    if broker.key_prefix or (queue or "").endswith(WORKER_DIRECT_SUFFIX):
+        return
+    name = broker.control_queue if queue is None else mesh_name(queue)
+    scope = f"{app.conf.control_exchange}.pidbox:" if queue is None else ""
+    terms = name, scope, _identity_of(app, app_name), not broker.has_key_prefix
+    if (key := (broker.app, *terms)) not in _claims:
+        _record(store, *terms)
+        if len(_claims) >= MAX_CACHED_CLAIMS:
+            _claims.clear()
+        _claims.add(key)
+
+
+def is_claimed(store: Store, queue: str) -> bool:
+    return any(store.get_many(queue, [KEY_PREFIX + NAME, KEY_PREFIX + RESULT_BACKEND]))
+
+
+def _record(store: Store, queue: str, scope: str, identity: Identity, is_checked: bool) -> None:
     """:param scope: the exchange of remote control, or empty for the queue's tasks
     :raises RefusedError: if `is_checked`, and it belongs to another application
     """
     keys = [KEY_PREFIX + scope + key for key, _ in identity]
     subject = "remote control" if scope else f"the queue {queue}"
     while True:
-        write = Transaction(queue=queue)
+        missing = {}
         for (key, own), stored in zip(identity, store.get_many(queue, keys), strict=True):
             if stored is None:
-                write.changes.append(change := Store.set_change(KEY_PREFIX + scope + key, own))
-                test = {"variable": change.set.variable}
-                write.conditions.append(Condition(negated=True, variable=test))
+                missing[KEY_PREFIX + scope + key] = own
             elif stored != own:
                 if not is_checked:
                     return
@@ -99,7 +134,7 @@ def claim(store: Store, queue: str, scope: str, identity: Identity, is_checked: 
                     'value for each application, or to "" if both are the same one',
                 )
         try:
-            if not write.changes or store.transact(write).applied:
+            if not missing or store.set_if_unset(queue, missing):
                 return
         except UnavailableError as error:
             # A worker must be able to start while Redis is full.

@@ -25,7 +25,6 @@ from .large_messages import PART_LENGTH
 
 T = TypeVar("T")
 
-PUBLISH_SECONDS = 15.0
 #: How often a waiting call checks whether all nodes have exited.
 REFUSAL_CHECK_SECONDS = 0.2
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import json
 import time
 from collections import deque
@@ -12,41 +11,36 @@ from typing import Any
 
 from kombu.utils.json import loads
 
-from ..client.app import App
-from ..client.base import Client
 from ..errors import TaskmeshError
 from ..gen.query_pb2 import Query
 from ..gen.task_pb2 import ATTEMPT_OUTCOME_CANCELLED, ATTEMPT_OUTCOME_FAILED
 from ..gen.transaction_pb2 import TaskRef
 from ..worker.consumer import Consumer, HeldTask
 from ..worker.runners import MAX_CONCURRENCY
+from . import backlog
+from .broker import Broker
 from .cancellations import Cancellation, follow
+from .consumer_app import consumer_app_of
 from .decoding import Decoding
 from .large_messages import PARTS, download
-from .message import Message, requeue, unsettled
-from .transport import LABEL, Channel, _readable, celery_worker
+from .message import Callback, Message, requeue, unsettled
+from .names import LABEL, readable
+from .unprefixed import Conversions
+from .worker_state import celery_worker
 
 GET_POLL_SECONDS = 0.02
 #: How long `basic_get` waits for a pending message, which a queue's limits may hold back.
 GET_SECONDS = 5.0
-MAX_CONSUMED_QUEUES = 100
-FOREIGN_REASON = "the worker has another global_keyprefix"
-
-
-@functools.cache
-def _app_of(client: Client) -> App:
-    """A consumer needs an App. This one shares the client's settings and connection."""
-    app = App(client.nodes)
-    vars(app).update(vars(client))
-    return app
 
 
 class Receiver:
-    def __init__(self, channel: Channel) -> None:
-        self._channel, self._app = channel, _app_of(channel._app)
+    def __init__(self, channel: Any, broker: Broker, prefetch_count: int) -> None:
+        self._channel, self._broker, self._app = channel, broker, consumer_app_of(broker.app)
+        self._prefetch_count = prefetch_count
+        self._conversions = Conversions(broker)
         self._consumer: Consumer | None = None
-        #: The queues of `_consumer`, by their names in the mesh.
-        self._consumed: dict[str, str] = {}
+        #: By a queue's name in the mesh: its callback, and whether that sends no acknowledgements.
+        self._consumed: dict[str, tuple[Callback, bool]] = {}
         self._stopped: list[Consumer] = []
         self._inbox: deque[HeldTask | Cancellation | Exception] = deque()
         self._following: Future[None] | None = None
@@ -56,25 +50,30 @@ class Receiver:
         """The mesh's names of the queues that it consumes."""
         return list(self._consumed)
 
-    def add_queue(self, queue: str) -> None:
+    def add_queue(self, queue: str, callback: Callback, no_ack: bool) -> None:
         self.stop()
-        self._consumed |= dict.fromkeys(self._channel._sources_of(queue), queue)
+        self._conversions.add(queue)
+        self._consumed[self._broker.name_of(queue)] = callback, no_ack
 
     def remove_queue(self, queue: str) -> None:
-        if queue in self._consumed.values():
-            self._consumed = {name: one for name, one in self._consumed.items() if one != queue}
+        if self._consumed.pop(self._broker.name_of(queue), None):
             self.stop()
-            self._channel._transport.wake()
+            self._broker.wakeup.wake()
 
-    def update_limit(self) -> None:
+    def set_prefetch_count(self, count: int) -> None:
+        self._prefetch_count = count
         if self._consumer is not None:
             self._consumer.set_limit(self._limit())
 
     def _limit(self) -> int:
-        count = self._channel._prefetch_count
+        count = self._prefetch_count
         return count + celery_worker.extra_slots if count else MAX_CONCURRENCY
 
-    def get(self, name: str, no_ack: bool) -> Any:
+    def get(self, queue: str, no_ack: bool) -> Any:
+        self.flush()
+        self._conversions.add(queue)
+        if not backlog.count(self._app.store, name := self._broker.name_of(queue)):
+            return None
         inbox: deque[HeldTask | Exception] = deque()
         consumer = self._start_consumer([name], inbox.append, 1)
         deadline = time.monotonic() + GET_SECONDS
@@ -91,15 +90,15 @@ class Receiver:
     def deliver_task(self) -> bool:
         # A session's queues are fixed, so it starts only after every `basic_consume`.
         if self._consumer is None and self._consumed:
-            own = [name for name in self._consumed if name not in self._channel._inherited]
-            inherited = [name for name in self._consumed if name in self._channel._inherited]
-            if len(self._consumed) > MAX_CONSUMED_QUEUES:
-                inherited.sort(key=self._channel._count, reverse=True)
-            names = own + inherited[: max(0, MAX_CONSUMED_QUEUES - len(own))]
-            self._consumer = consumer = self._start_consumer(names, self._receive, self._limit())
+            queues = self.queues
+            self._consumer = consumer = self._start_consumer(queues, self._receive, self._limit())
             if celery_worker.controller:
-                following = follow(self._app.store, own, self._receive, lambda: consumer.is_resting)
+                following = follow(
+                    self._app.store, queues, self._receive, lambda: consumer.is_resting
+                )
                 self._following = self._app.connection.background.start(following)
+        if self._conversions.is_due:
+            self._conversions.resume(self._consumer is not None and self._consumer._has_lease)
         while self._inbox:
             task = self._inbox.popleft()
             if isinstance(task, Exception):
@@ -108,7 +107,7 @@ class Receiver:
             if isinstance(task, Cancellation):
                 task.report(self._channel)
                 return True
-            callback, no_ack = self._channel._receivers[self._consumed[task.queue]]
+            callback, no_ack = self._consumed[task.queue]
             if message := self._message_of(task, no_ack):
                 with message.awaiting_outcome():
                     callback(message)
@@ -117,18 +116,12 @@ class Receiver:
         return False
 
     def _receive(self, task: HeldTask | Cancellation | Exception) -> None:
-        # Another application must not wait for this one's event loop.
-        if isinstance(task, HeldTask) and self._channel._is_foreign(task):
-            task.decline(FOREIGN_REASON)
         self._inbox.append(task)
-        self._channel._transport.wake()
+        self._broker.wakeup.wake()
 
     def _message_of(self, task: HeldTask | Exception, no_ack: bool) -> Any:
         if isinstance(task, Exception):
             raise task
-        if self._channel._is_foreign(task):
-            self._leave(task)
-            return None
         if not task.is_owned:
             requeue(task)
             return None
@@ -174,14 +167,6 @@ class Receiver:
             task.fail("DecodeError", "its data is not a kombu message: use another queue for it")
             return None
 
-    def _leave(self, task: HeldTask) -> None:
-        """Leaves the task and its queue to the application that has no prefix."""
-        self._channel._transport.foreign_queues.add(task.queue)
-        self._consumed.pop(task.queue, None)
-        self.stop()
-        task.release(FOREIGN_REASON)
-        self._channel._transport.wake()
-
     def _was_retried(self, task: HeldTask) -> bool:
         """A task has one attempt, so only an operator's retry runs it again after a failure."""
         [result] = self._app.store.query(task.queue, [Query(task=TaskRef(id=task.id))])
@@ -199,12 +184,12 @@ class Receiver:
             receive,
             receive,
             limit=limit,
-            name=_readable(celery_worker.name),
-            labels=self._channel._labels,
+            name=readable(celery_worker.name),
+            labels=backlog.LABELS,
             only_label=LABEL,
             records_starts=True,
             types=celery_worker.types,
-            lease=self._channel._transport.lease,
+            lease=self._broker.lease,
         )
 
     def stop(self) -> None:

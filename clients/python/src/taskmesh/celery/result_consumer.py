@@ -13,7 +13,7 @@ import weakref
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from celery.backends.asynchronous import BaseResultConsumer
 from celery.result import ResultSet
@@ -23,9 +23,6 @@ from ..client.store import Store, Subscription
 from ..errors import UnavailableError
 from ..transport.forks import PerProcess
 from ..transport.green_threads import Alarm
-
-if TYPE_CHECKING:
-    from .backend import Backend
 
 logger = logging.getLogger(__name__)
 
@@ -60,7 +57,7 @@ def _unresolved(result: Any) -> Iterator[Any]:
 class ResultConsumer(BaseResultConsumer):
     """Threads can share it. It has no lock, because the garbage collector calls `cancel_for`."""
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: Any) -> None:
         pending = backend._pending_results, backend._pending_messages
         super().__init__(backend, backend.app, backend.accept, *pending)
         self._waits: dict[str, Wait] = {}

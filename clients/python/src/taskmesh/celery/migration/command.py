@@ -16,7 +16,7 @@ from celery.contrib import migrate as library
 from kombu.exceptions import OperationalError
 
 from ...errors import RefusedError, TaskmeshError
-from ..transport import Transport
+from ..transport import is_mesh
 
 INCOMPLETE = "messages remain in the source:"
 #: Other arguments of `migrate_tasks` customize Celery's implementation, so they select it.
@@ -36,10 +36,6 @@ def install() -> None:
 def install_command() -> None:
     command = importlib.import_module("celery.bin.migrate")
     vars(command)["migrate_tasks"] = _replacement(_run_as_command)
-
-
-def is_mesh(connection: Any) -> bool:
-    return issubclass(connection.get_transport_cls(), Transport)
 
 
 def _replacement(run: Callable[..., Any]) -> Callable[..., Any]:

@@ -15,9 +15,9 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any
 
-from ...errors import RefusedError, require_readable
+from ...errors import require_readable, unless_forbidden
 from ...gen import transaction_pb2 as pb
-from ...gen.query_pb2 import FoundTask, Query, TaskRange
+from ...gen.query_pb2 import FoundTask
 from ...gen.task_pb2 import (
     TASK_STATE_DELAYED,
     TASK_STATE_PARKED,
@@ -26,11 +26,12 @@ from ...gen.task_pb2 import (
     Task,
 )
 from ...transport.green_threads import wait_for
+from .. import backlog
+from ..channel import Channel
 from ..large_messages import stored_message
-from ..transport import Channel
+from ..unprefixed import convert
 from .source import Offer, Source
 
-PAGE_SIZE = 100
 WAITING = [TASK_STATE_PARKED, TASK_STATE_DELAYED, TASK_STATE_PENDING]
 HELD_BACK = "returned by a worker, in a queue that is paused or limited: lift that"
 UNREADABLE = "incomplete, or not Celery messages: wait for their publisher, or cancel them"
@@ -41,7 +42,7 @@ class MeshSource(Source):
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        self._app = self._channel._app
+        self._broker, self._app = self._channel.broker, self._channel.broker.app
         #: The IDs of tasks that were received, or that stay. They are not offered again.
         self._seen: set[str] = set()
         #: Why a task cannot move, by ID.
@@ -53,8 +54,9 @@ class MeshSource(Source):
         self._held: list[Any] = []
 
     def open(self, queue: Any) -> int:
-        names = self._channel._sources_of(queue.name)
-        return sum(self._channel._count(name, state) for name in names for state in WAITING)
+        convert(self._broker, queue.name)
+        name = self._broker.name_of(queue.name)
+        return sum(backlog.count(self._app.store, name, state) for state in WAITING)
 
     def offers(self, queue: str) -> Generator[Offer, None, None]:
         states = [TASK_STATE_PENDING, TASK_STATE_DELAYED]
@@ -94,14 +96,15 @@ class MeshSource(Source):
         return [f"{count} {kind}" for kind, count in counts.items()]
 
     def queues(self) -> set[str]:
-        channel = self._channel
-        try:
-            bound = channel._exchanges.bound_queues()
-        except RefusedError as error:
-            if error.code != "forbidden":
-                raise
-            return set()
-        return {queue for queue in bound if channel._may_use(channel._name_of(queue))}
+        with unless_forbidden():
+            return set(filter(self._may_use, self._broker.exchanges.bound_queues()))
+        return set()
+
+    def _may_use(self, queue: str) -> bool:
+        with unless_forbidden():
+            self._channel.count_pending(queue)
+            return True
+        return False
 
     def _offer_next_delivery(self, queue: str) -> Generator[Offer, None, bool]:
         """Returns whether the mesh has delivered a message."""
@@ -128,15 +131,9 @@ class MeshSource(Source):
             wait_for(removal)
 
     def _tasks_of(self, queue: str, states: list[Any]) -> Iterator[FoundTask]:
-        for name in self._channel._sources_of(queue):
-            for state in states:
-                query = Query(range=TaskRange(state=state, end=-1, limit=PAGE_SIZE))
-                while True:
-                    (page,) = self._app.store.query(name, [query])
-                    yield from (one for one in page.tasks if self._channel.would_take(one.task))
-                    if not page.cursor:
-                        break
-                    query.range.cursor = page.cursor
+        for state in states:
+            tasks = backlog.listed_tasks(self._app.store, self._broker.name_of(queue), state)
+            yield from (one for one in tasks if backlog.is_message(one.task))
 
     def _message_of(self, task: Task) -> Any:
         """Returns None if the task has no complete message."""

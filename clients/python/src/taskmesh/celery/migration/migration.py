@@ -17,9 +17,9 @@ from kombu.serialization import prepare_accept_content
 
 from ...errors import RefusedError, invalid
 from ...transport.connection_string import OPTIONS as CLIENT_OPTIONS
-from ..transport import OPTIONS
+from ..broker import OPTIONS
+from ..transport import is_mesh
 from .broker_source import BrokerSource
-from .command import is_mesh
 from .destination import Destination
 from .mesh_source import MeshSource
 from .redis_source import RedisSource
@@ -106,8 +106,8 @@ class Migration:
 
         def place(connection: Any) -> object:
             return is_mesh(connection) and (
-                connection.transport.app.nodes,
-                connection.transport.key_prefix,
+                connection.transport.broker.app.nodes,
+                connection.transport.broker.key_prefix,
             )
 
         if place(origin) == place(target) and self._queues.keys() & self._queues.values():

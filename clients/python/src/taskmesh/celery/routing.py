@@ -1,0 +1,222 @@
+"""The half of a kombu channel that declares queues and exchanges, and publishes through them."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import Any
+
+from celery._state import _get_active_apps, _tls
+from celery.utils.nodenames import WORKER_DIRECT_EXCHANGE
+from kombu.transport import virtual
+from kombu.utils.json import dumps
+
+from ..client.store import Store
+from ..errors import TaskmeshError, unless_forbidden
+from ..transport.green_threads import wait_for
+from . import backlog, ownership
+from .broker import Broker
+from .exchanges import FANOUT, Binding
+from .names import UNPREFIXED
+from .publishing import DeadlineStore
+from .submissions import submit
+from .worker_state import celery_worker
+
+#: Celery names the reply queues of `rpc://` with name-based UUIDs.
+REPLY_QUEUE = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[35][0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
+HEARTBEAT_KEY = "worker.heartbeat"
+#: Celery considers a worker lost if a heartbeat is a whole interval late.
+HEARTBEAT_WAIT_SHARE = 1 / 3
+
+
+class RoutingChannel(virtual.Channel):
+    supports_fanout = True
+
+    def __init__(self, connection: Any, **kwargs: Any) -> None:
+        super().__init__(connection, **kwargs)
+        self.broker: Broker = connection.broker
+        self._local_queues: set[str] = set()
+        #: The latest queue that was declared with `auto_delete`. Its bindings follow.
+        self._temporary_queue: str | None = None
+        #: The latest notices that nothing waits for, by whether they are heartbeats.
+        self._last_notices: dict[bool, Future[Any]] = {}
+        self._publish_store: DeadlineStore | None = None
+
+    @property
+    def store(self) -> Store:
+        """A publish that fails in a declaration leaves its store behind."""
+        store = self._publish_store
+        return self.broker.app.store if store is None or store.has_failed else store
+
+    def _release_queues(self) -> None:
+        for queue in self._local_queues:
+            self.broker.exchanges.forget(queue)
+        for sent in self._last_notices.values():
+            with suppress(TaskmeshError):
+                wait_for(sent)
+
+    # Declaring
+
+    def _is_broadcast(self, exchange: str) -> bool:
+        kind = self.typeof(exchange).type
+        return kind == "fanout" or exchange.endswith(".pidbox") or self._has_events(exchange)
+
+    def _has_events(self, exchange: str) -> bool:
+        return self.typeof(exchange).type == "topic" and any(
+            app.configured and app.conf.event_exchange == exchange for app in _get_active_apps()
+        )
+
+    def _new_queue(self, queue: str, auto_delete: bool = False, **kwargs: Any) -> None:
+        self._temporary_queue = queue if auto_delete else None
+        if auto_delete and REPLY_QUEUE.fullmatch(queue):
+            self.broker.exchanges.listen(queue, "", queue)
+
+    def queue_bind(
+        self, queue: str, exchange: str = "", routing_key: str = "", *args: Any, **kwargs: Any
+    ) -> None:
+        exchange = exchange or "amq.direct"
+        kind = self.typeof(exchange)
+        binding = kind.prepare_bind(queue, exchange, routing_key or "", None)
+        if self._is_broadcast(exchange):
+            pattern = "" if kind.type == "fanout" else _pattern_of(binding)
+            self._local_queues.add(queue)
+            self.broker.exchanges.listen(queue, exchange, pattern)
+            if kind.type == "fanout" and not exchange.endswith(".pidbox"):
+                self.broker.exchanges.bind(self.store, exchange, FANOUT)
+        elif (exchange, binding) not in self.broker.bindings:
+            expires = queue == self._temporary_queue or exchange == WORKER_DIRECT_EXCHANGE.name
+            self.broker.exchanges.bind(self.store, exchange, binding, expires)
+            self.broker.bindings.add((exchange, binding))
+
+    def queue_unbind(
+        self, queue: str, exchange: str = "", routing_key: str = "", *args: Any, **kwargs: Any
+    ) -> None:
+        binding = self.typeof(exchange).prepare_bind(queue, exchange, routing_key or "", None)
+        if local := self.broker.exchanges.local.get(queue):
+            local.routes -= {(exchange, ""), (exchange, _pattern_of(binding))}
+        else:
+            self.broker.exchanges.unbind(self.store, exchange, binding)
+            self.broker.bindings.discard((exchange, binding))
+
+    def queue_delete(
+        self, queue: str, if_unused: bool = False, if_empty: bool = False, **kwargs: Any
+    ) -> None:
+        if if_empty and self._size(queue):
+            return
+        self._purge(queue)
+        self._local_queues.discard(queue)
+        self.broker.exchanges.forget(queue)
+        for exchange, (key, _, bound) in list(self.broker.bindings):
+            if bound == queue:
+                self.queue_unbind(queue, exchange, key)
+
+    def get_table(self, exchange: str) -> list[Binding]:
+        return self.broker.exchanges.bindings(self.store, exchange)
+
+    def count_pending(self, queue: str) -> int:
+        return backlog.count(self.store, self.broker.name_of(queue))
+
+    def _size(self, queue: str) -> int:
+        if local := self.broker.exchanges.local.get(queue):
+            return len(local.messages)
+        # A local queue is declared before it is bound, and no token names it.
+        with unless_forbidden():
+            return self.count_pending(queue)
+        return 0
+
+    def queue_purge(self, queue: str, **kwargs: Any) -> int:
+        """On Redis, workers hold the tasks with an ETA, so those survive while a worker runs."""
+        if queue in self.broker.exchanges.local:
+            return self._purge(queue)
+        if app := _tls.current_app:
+            ownership.claim(self.broker, self.store, queue, app, app.main)
+        return self._purge(queue, backlog.has_worker(self.broker.app, self.broker.name_of(queue)))
+
+    def _purge(self, queue: str, keeps_delayed: bool = False) -> int:
+        if local := self.broker.exchanges.local.get(queue):
+            count = len(local.messages)
+            local.messages.clear()
+            return count
+        return backlog.purge(self.broker.app, self.broker.name_of(queue), keeps_delayed)
+
+    # Publishing
+
+    def encode_body(self, body: Any, encoding: str | None = None) -> Any:
+        """Text stays readable in the dashboard."""
+        is_text = isinstance(body, str) and body.isascii()
+        return (body, None) if is_text else super().encode_body(body, encoding)
+
+    def prepare_message(self, *args: Any, **kwargs: Any) -> Any:
+        """Begins a publish, which declares its queue before `basic_publish`."""
+        # A worker keeps all of its retries, because giving up would break a chain or a retry.
+        if not celery_worker.pid:
+            self._publish_store = DeadlineStore(self.broker.app, self.broker.publish_seconds)
+        return super().prepare_message(*args, **kwargs)
+
+    def basic_publish(self, message: Any, exchange: str, routing_key: str, **kwargs: Any) -> None:
+        try:
+            self._route(message, exchange, routing_key)
+        finally:
+            self._publish_store = None
+
+    def _put(self, queue: str, message: Any, **kwargs: Any) -> None:
+        try:
+            self._submit([queue], message)
+        finally:
+            self._publish_store = None
+
+    def _route(self, message: Any, exchange: str, routing_key: str) -> None:
+        self._inplace_augment_message(message, exchange, routing_key)
+        key = routing_key or ""
+        if not exchange:
+            if "task" not in message["headers"] and REPLY_QUEUE.fullmatch(key):
+                self._broadcast("", key, message)
+            else:
+                self._submit([key], message)
+        elif self._is_broadcast(exchange) or FANOUT in (table := self.get_table(exchange)):
+            self._broadcast(exchange, key, message)
+        elif queues := {one[2] for one in table if re.match(_pattern_of(one), key)}:
+            self._submit(sorted(queues), message)
+        elif self.deadletter_queue:
+            self._submit([self.deadletter_queue], message)
+
+    def _broadcast(self, exchange: str, routing_key: str, message: Any) -> None:
+        self.broker.require_listener()
+        is_worker = celery_worker.pid == os.getpid()
+        if not is_worker and exchange.endswith(".pidbox") and (app := ownership.publisher.get()):
+            ownership.claim(self.broker, self.store, None, app, ownership.name_of(app))
+        is_event = is_worker and self._has_events(exchange)
+        is_heartbeat = is_event and routing_key == HEARTBEAT_KEY
+        wait = HEARTBEAT_WAIT_SHARE * celery_worker.heartbeat_seconds if is_heartbeat else 0
+        sent = self.broker.exchanges.publish(
+            exchange, routing_key, dumps(message), round(wait * 1000)
+        )
+        # A worker's event loop must neither wait for commits nor restart because of an event.
+        if is_event or (is_worker and exchange.endswith(".pidbox")):
+            sent.add_done_callback(self.broker.exchanges.log_failure)
+            self._last_notices[is_heartbeat] = sent
+        else:
+            wait_for(sent)
+
+    def _submit(self, queues: Sequence[str], message: Any) -> None:
+        if not self.broker.key_prefix:
+            message[UNPREFIXED] = True
+        if app := ownership.publisher.get():
+            app_name = ownership.name_of(app, str(message["headers"].get("task")))
+            for queue in queues:
+                ownership.claim(self.broker, self.store, queue, app, app_name)
+        names = [self.broker.name_of(queue) for queue in queues]
+        submit(self.broker.app, self.store, names, message, self._priority_of(message))
+
+    def _priority_of(self, message: Any) -> int:
+        priority: int = self._get_message_priority(message)
+        priority = max((one for one in self.broker.priority_steps if one <= priority), default=0)
+        return self.max_priority - priority if self.broker.is_lowest_first else priority
+
+
+def _pattern_of(binding: Binding) -> str:
+    key, pattern, _ = binding
+    return pattern or rf"{re.escape(key)}\Z"
