@@ -53,7 +53,7 @@ export function machineAddresses(config: Config): readonly string[] {
 function adminAddresses(config: Config, folder: string): readonly string[] {
   const nodesFile = path.join(folder, NODES_FILE);
   if (existsSync(nodesFile)) return readFileSync(nodesFile, "utf8").match(/\S+/g) ?? [];
-  // An admin folder of an earlier release has no list, but it has a gateway certificate for each machine.
+  // Without the list, the gateway certificates still name every machine.
   return machineGateways(config).flatMap(({ id, certificate }) => {
     const machineFile = path.join(folder, "..", id, CONFIG_FILE);
     if (existsSync(machineFile))

@@ -94,7 +94,7 @@ function deletedEntries(admin: string): ReadonlyMap<string, string> {
 
 /**
  * @param mesh undefined if the mesh is not known to be running
- * @param handedOut a token file that an earlier release of `init` wrote, which serves as the base if there is none
+ * @param handedOut a machine's token file, which serves as the base if the admin folder has none
  */
 export function mergeTokens(
   admin: string,

@@ -1,6 +1,6 @@
 // Runs this machine's Redis and Sentinel as members of a group. Sentinel decides which Redis is the primary. This
 // module starts both in the role that the group expects, and stops them so that a restart copies nothing.
-import { readFile, rename, writeFile } from "node:fs/promises";
+import { readFile } from "node:fs/promises";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { HostPort } from "../../contract/input/host-port.js";
@@ -124,7 +124,6 @@ export class GroupMember {
     }
     // If all machines stop, no Sentinel may remain to mistake the saving primary for a dead one.
     await sentinel.child.stop();
-    await this.#saveNames().catch(warn("the Sentinel's file keeps its IP addresses"));
     if (redis.child.wasReady && redis.child.pid !== undefined) {
       await outlastPrimary(redis, this.placement.group)
         .then(() => saveAndStop(redis, deadlineMs))
@@ -195,19 +194,6 @@ export class GroupMember {
     const loadsAof = !hasDump && !(await this.#canCopy(primary));
     this.editions.redis = this.book.edition;
     return redisDirectives(placement, primary, loadsAof, (host) => this.book.spelling(host));
-  }
-
-  /** An older release has no address book, and must find names in the file after a rollback. */
-  async #saveNames(): Promise<void> {
-    const saved = await this.#savedFile();
-    const named = saved.replace(
-      /^(sentinel (?:monitor|known-replica|known-sentinel) \S+ )(\S+)/gm,
-      (_, start: string, host: string) => start + this.book.named({ host }).host,
-    );
-    if (named === saved) return;
-    const file = configFileOf(this.sentinel);
-    await writeFile(`${file}.new`, named, { mode: 0o600, flush: true });
-    await rename(`${file}.new`, file);
   }
 
   /** @param prefersFailover if this machine has the primary, waits for a replica to be promoted */

@@ -3,7 +3,6 @@
 import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import { shellQuote } from "../../contract/presentation.js";
 import { containsSecret, hideSecrets } from "../../contract/input/secret-text.js";
 import { decodeUserFile } from "../../contract/input/text-rule.js";
 import { type Environment, type Override, readEnvironment } from "./environment.js";
@@ -107,11 +106,14 @@ export function loadConfig(options: LoadOptions = {}): LoadedConfig {
   const config = withAbsolutePaths(parsed.data, content, overrides, cwd);
   const isDefaultDataDirectory =
     userFile === undefined && overrideOf(["nodes", "dataDir"], overrides) === undefined;
-  const dataDirectory = isDefaultDataDirectory
+  const dataDir = isDefaultDataDirectory
     ? chooseDataDirectory(path.resolve(cwd, parsed.data.nodes.dataDir), config.nodes.dataDir)
-    : checkDataDirectory(config.nodes.dataDir);
-  if (dataDirectory.warning !== undefined) options.onWarning?.(dataDirectory.warning);
-  const { directory: dataDir } = dataDirectory;
+    : config.nodes.dataDir;
+  if (dataDir.split(path.sep).includes("node_modules")) {
+    options.onWarning?.(
+      `the data directory ${dataDir} is inside node_modules, which a reinstall deletes; move it and set TASKMESH_DATA or nodes.dataDir`,
+    );
+  }
   return {
     config: { ...config, nodes: { ...config.nodes, dataDir } },
     file: content.file,
@@ -235,47 +237,11 @@ function withAbsolutePaths(
   }, config);
 }
 
-// Keeps the default data directory out of the installed package, which every reinstall deletes.
-
-export interface DataDirectory {
-  readonly directory: string;
-  readonly warning?: string;
-}
-
-/**
- * Chooses `preferred`, unless the only existing mesh is in `legacy`.
- * @param preferred the default, resolved against the working directory
- * @param legacy the default, resolved against the package as releases before mesh version 3 did
- */
-function chooseDataDirectory(preferred: string, legacy: string): DataDirectory {
-  if (preferred === legacy || !containsMesh(legacy)) return { directory: preferred };
-  // A checkout is not reinstalled, so its own mesh is safe where it is.
-  if (!isInNodeModules(legacy)) return { directory: containsMesh(preferred) ? preferred : legacy };
-  if (containsMesh(preferred)) {
-    return {
-      directory: preferred,
-      warning: `using ${preferred}, but ${legacy} also holds a mesh; to open that one, set TASKMESH_DATA=${shellQuote(legacy)}`,
-    };
-  }
-  // Not moved automatically: a running node may have it open.
-  const moveCommand = `mkdir -p ${shellQuote(preferred)} && mv ${shellQuote(legacy)}/* ${shellQuote(preferred)}`;
-  return {
-    directory: legacy,
-    warning: `the data in ${legacy} is inside the taskmesh package and is deleted if the package is reinstalled or removed; stop the mesh, then run: ${moveCommand}`,
-  };
-}
-
-/** Accepts an explicitly configured directory, with a warning if a package manager owns it. */
-function checkDataDirectory(directory: string): DataDirectory {
-  if (!isInNodeModules(directory)) return { directory };
-  return {
-    directory,
-    warning: `the data directory ${directory} is inside node_modules, which a reinstall deletes; move it and set TASKMESH_DATA or nodes.dataDir`,
-  };
-}
-
-function isInNodeModules(directory: string): boolean {
-  return directory.split(path.sep).includes("node_modules");
+/** The default is in the working directory, unless the only existing mesh is in the package, as in a checkout. */
+function chooseDataDirectory(inWorkingDirectory: string, inPackage: string): string {
+  return containsMesh(inPackage) && !containsMesh(inWorkingDirectory)
+    ? inPackage
+    : inWorkingDirectory;
 }
 
 function containsMesh(directory: string): boolean {

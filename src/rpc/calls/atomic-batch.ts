@@ -8,10 +8,9 @@ import { stubOf } from "../transport/unary-client.js";
 import type { CallLimits, MeshCaller } from "./mesh-caller.js";
 import { MeshRejection, unavailable } from "./mesh-rejection.js";
 import { outcomeOf } from "./submission-outcome.js";
-import { VERSION_5 } from "../../contract/input/mesh-versions.js";
 
 export interface AtomicSender {
-  readonly caller: Pick<MeshCaller, "call" | "inLogTime" | "requireVersion">;
+  readonly caller: Pick<MeshCaller, "call" | "inLogTime">;
   /** Identifies the caller to the leader's flow control. */
   readonly sender: string;
 }
@@ -31,10 +30,9 @@ export async function sendAtomic(
   } catch (error) {
     throw error instanceof QueueError ? new MeshRejection(problemFrom(error)) : error;
   }
-  await caller.requireVersion(VERSION_5, "atomic", limits);
   const localExpiryMs = Date.now() + OPERATION_LIFETIME_MS;
   const options = { items, sender, atomic: true, brief: true, withoutData: true };
-  const { results, atomic } = await caller.inLogTime((logTimeOf) => {
+  const { results } = await caller.inLogTime((logTimeOf) => {
     const expiresAtMs = logTimeOf(localExpiryMs);
     return caller.call({
       ...limits,
@@ -45,11 +43,6 @@ export async function sendAtomic(
       requestBytes: items.reduce((sum, { data }) => sum + data.length, 0),
     });
   });
-  // The version check cannot exclude an outdated node that has not exited yet, or a mesh that was replaced.
-  if (atomic !== true) {
-    const message = `a node older than mesh version ${VERSION_5} ignored atomic, so any of the tasks may have been stored: upgrade it`;
-    throw unavailable("outcome_unknown", message);
-  }
   return items.map((item, position) => {
     const outcome = outcomeOf(results, position, item);
     if (outcome.$case === "submitted") return outcome.value;

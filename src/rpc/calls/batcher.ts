@@ -13,7 +13,7 @@ import { isReserveExhausted } from "./writer-scope.js";
 const KIB = 1_024;
 /** Credit assumed until the first response. */
 const INITIAL_CREDIT_BYTES = 256 * KIB;
-/** Credit assumed if the response grants none, because the mesh is too old to support credit. */
+/** Credit assumed if the response grants none, as when the node has just lost its leadership. */
 const DEFAULT_CREDIT_BYTES = 4_096 * KIB;
 /** Keeps a call below 1,000 items and nginx's default body limit. A larger item is sent alone. */
 const MAX_CALL_BYTES = 896 * KIB;

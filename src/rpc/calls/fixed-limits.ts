@@ -6,7 +6,7 @@ export const CREDIT_WAIT_MS = 3_000;
 export const MAX_READS_IN_FLIGHT = 128;
 export const MAX_SCANS_IN_FLIGHT = 16;
 
-/** Timeout of a submission's first attempt if the mesh has no streams. It doubles with each attempt. */
+/** Minimum timeout of a submission's attempt. */
 export const SUBMIT_ATTEMPT_TIMEOUT_MS = 1_500;
 /** Timeout of an attempt of any other call. */
 export const CALL_ATTEMPT_TIMEOUT_MS = 2_000;

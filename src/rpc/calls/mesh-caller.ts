@@ -21,7 +21,7 @@ import {
   CONNECT_TIMEOUT_MS,
   MAX_ATTEMPT_TIMEOUT_MS,
 } from "./fixed-limits.js";
-import { MeshRejection, notAccepted, unavailable } from "./mesh-rejection.js";
+import { meshTooOldMessage, MeshRejection, notAccepted, unavailable } from "./mesh-rejection.js";
 import { type Peers, withHint } from "./peers.js";
 import { type Attempts, retryCall } from "./retry.js";
 import {
@@ -136,7 +136,7 @@ export class MeshCaller {
     const outage = this.outageFor(name);
     const options = { stub: this.cheapestStub(name), target, tryMs, outage, ...overrides } as const;
     const repeat = "idempotentWrite" in RPCS[name] ? "same" : "none";
-    // One reports the version. The other must reach a mesh that is starting, and not mistake it for an old one.
+    // One reports the version. The other must reach a mesh that is starting.
     if (name === "getCluster" || name === "followTokens")
       return this.#send({ ...options, request: () => request, repeat });
     if (changes !== true) return this.call({ ...options, request: () => request, repeat });
@@ -194,7 +194,7 @@ export class MeshCaller {
     // Concurrent calls share the lookup, which keeps their order.
     await this.#leaders.lookUp();
     if (this.#leaders.version < MINIMUM_VERSION) {
-      const read = this.#readVersion({ retryForMs: msUntil(deadlineMs), signal });
+      const read = this.readVersion({ retryForMs: msUntil(deadlineMs), signal });
       await (repeat === "none" ? read : read.catch(throwNotAccepted));
     }
     return this.#send({ ...operation, retryForMs: msUntil(deadlineMs) });
@@ -203,15 +203,15 @@ export class MeshCaller {
   /** @throws MeshRejection "not_upgraded", or as `call` does */
   async requireVersion(required: number, field: string, limits: CallLimits = {}): Promise<void> {
     if (this.#leaders.version >= required) return;
-    const version = await this.#readVersion(limits).catch(throwNotAccepted);
+    const version = await this.readVersion(limits).catch(throwNotAccepted);
     if (version < required) throw new MeshRejection(problemFrom(notUpgraded(field, required)));
   }
 
   /**
-   * Waits for the minimum version, which a mesh that is starting has yet to reach. An older mesh would silently
-   * ignore options and filters.
+   * Waits for the minimum version, which a mesh that is starting has yet to reach.
+   * @throws MeshRejection "not_upgraded", or as `call` does
    */
-  async #readVersion({ retryForMs = this.#retryForMs, signal }: CallLimits): Promise<number> {
+  async readVersion({ retryForMs = this.#retryForMs, signal }: CallLimits): Promise<number> {
     const deadlineMs = performance.now() + retryForMs;
     for (;;) {
       const limits = { retryForMs: msUntil(deadlineMs), signal };
@@ -400,8 +400,7 @@ function msUntil(deadlineMs: number): number {
 
 function belowMinimumError({ version, leaderAddress }: GetClusterResponse): MeshRejection {
   if (leaderAddress === "") return unavailable("no_leader", NO_LEADER);
-  const message = `this client requires mesh version ${MINIMUM_VERSION}, but the mesh has version ${version}: upgrade and start every node`;
-  return unavailable("not_upgraded", message);
+  return unavailable("not_upgraded", meshTooOldMessage(version));
 }
 
 function throwNotAccepted(error: unknown): never {

@@ -30,7 +30,7 @@ import {
   WAIT_SLACK_MS,
 } from "./fixed-limits.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
-import { requiredVersionOf } from "./version-support.js";
+import { MINIMUM_VERSION, VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { unavailable } from "./mesh-rejection.js";
 import { readNodeLog } from "./node-log.js";
 import { requirePresent } from "./responses.js";
@@ -132,9 +132,8 @@ export class MeshCalls {
     request: RequestOf<Name>,
     limits?: CallLimits,
   ): Promise<ResponseOf<Name>> {
-    const required = requiredVersionOf(name, request);
-    if (required !== undefined)
-      await this.#caller.requireVersion(required.version, required.field, limits);
+    const field = version9FieldOf(name, request);
+    if (field !== undefined) await this.#caller.requireVersion(VERSION_9, field, limits);
     const invoke = (): Promise<ResponseOf<Name>> => this.#caller.invoke(name, request, limits);
     const { right, scans }: RpcRow = RPCS[name];
     if (right !== "read") return invoke();
@@ -338,7 +337,7 @@ export class MeshCalls {
 
   /**
    * Fetches the membership from any node.
-   * @throws MeshRejection
+   * @throws MeshRejection, which is "not_upgraded" if the mesh is too old
    */
   async fetchMembers(limits: CallLimits = {}): Promise<void> {
     const cluster = await this.#caller.invoke(
@@ -347,6 +346,9 @@ export class MeshCalls {
       { target: "any", ...limits },
     );
     this.#deps.leaders.learn(cluster);
+    // Without a leader, a node may not have applied its log yet.
+    if (cluster.leaderAddress !== "" && cluster.version < MINIMUM_VERSION)
+      await this.#caller.readVersion(limits);
   }
 
   /**
@@ -367,4 +369,13 @@ export class MeshCalls {
         }
       : {};
   }
+}
+
+/** A node of release 0.6 ignores these fields, so it could change more than the caller has selected. */
+function version9FieldOf(name: UnaryName, request: object): string | undefined {
+  const { ifRevision, asOfMs }: { readonly ifRevision?: number; readonly asOfMs?: number } =
+    request;
+  if (ifRevision !== undefined) return "ifRevision";
+  if (name === "previewTasks") return "preview";
+  return asOfMs === undefined ? undefined : "asOfMs";
 }

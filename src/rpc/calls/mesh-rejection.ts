@@ -1,4 +1,5 @@
 // The error of a failed call to the mesh. It carries the node's Problem, or a local one if no node sent any.
+import { MINIMUM_VERSION } from "../../contract/input/mesh-versions.js";
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
 import { DEFAULT_RETRY_AFTER_MS } from "./fixed-limits.js";
 
@@ -19,6 +20,10 @@ export function unavailable(code: string, message: string, cause?: unknown): Mes
   const retryAfterMs = DEFAULT_RETRY_AFTER_MS;
   const problem = { code, message, field: "", httpStatus: 503, retryAfterMs, logTimeMs: 0 };
   return new MeshRejection(problem, cause);
+}
+
+export function meshTooOldMessage(version: number): string {
+  return `this SDK requires mesh version ${MINIMUM_VERSION}, but the mesh has version ${version}: upgrade and start every node first, as in docs/operations/upgrades.md`;
 }
 
 /** Marks a failure after which a write is known to have had no effect. */

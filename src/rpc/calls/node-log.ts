@@ -12,7 +12,7 @@ const READ_TIMEOUT_MS = 5_000;
 
 /**
  * @param readCluster finds the members that this process has not learned yet
- * @throws MeshRejection with the node's Problem, or with "not_found", "no_node" or "not_upgraded"
+ * @throws MeshRejection with the node's Problem, or with "not_found" or "no_node"
  */
 export async function readNodeLog(
   { pool, peers, leaders }: WatchDeps,
@@ -30,9 +30,7 @@ export async function readNodeLog(
     const message = `${nodeId} did not respond at ${address}: check that it is running and reachable, or read another node's log`;
     throw unavailable("no_node", message, outcome.error);
   }
-  if (problem.code !== "not_upgraded") throw new MeshRejection(problem, outcome.error);
-  const message = `${nodeId} runs a release that cannot show its log: upgrade it, or read another node's log`;
-  throw unavailable("not_upgraded", message, outcome.error);
+  throw new MeshRejection(problem, outcome.error);
 }
 
 function memberAddress({ members }: GetClusterResponse, nodeId: string): string {

@@ -1,7 +1,7 @@
 // Sends calls of one operation on a stream while they are frequent and small, and as unary calls otherwise. Timeouts
 // and results are the same either way.
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
-import { type Client, type MethodDefinition, type ServiceError, status } from "@grpc/grpc-js";
+import { type Client, type MethodDefinition } from "@grpc/grpc-js";
 import { type CarrierName, RPCS, SERVICES, type UnaryName } from "../../contract/operations.js";
 import {
   CallStream,
@@ -10,7 +10,7 @@ import {
   type StreamedRequest,
   type UnaryStub,
 } from "./call-stream.js";
-import { isServiceError, problemOf } from "./status.js";
+import { problemOf } from "./status.js";
 
 /** A larger request gains little, and a proxy's rejection of its size must not fail other calls. */
 const MAX_STREAMED_BYTES = 65_536;
@@ -52,37 +52,28 @@ export class FrequentCalls {
   readonly call: UnaryStub<unknown, unknown> = (request, metadata, options, callback) => {
     const { path, requestSerialize, responseDeserialize: decode } = this.#method;
     const encoded = requestSerialize(request);
-    const sendUnary = () =>
-      this.#client.makeUnaryRequest(
+    const nowMs = performance.now();
+    // A stream that carries a single call costs more than a unary call.
+    const isFrequent = nowMs - this.#lastCallMs < IDLE_MS;
+    this.#lastCallMs = nowMs;
+    const hasFailed = nowMs - this.#failedAtMs < STREAM_RETRY_MS;
+    if (!isFrequent || hasFailed || encoded.length > MAX_STREAMED_BYTES) {
+      const encode = (): Buffer => encoded;
+      return this.#client.makeUnaryRequest(
         path,
-        () => encoded,
+        encode,
         decode,
         request,
         metadata,
         options,
         callback,
       );
-    const nowMs = performance.now();
-    // A stream that carries a single call costs more than a unary call.
-    const isFrequent = nowMs - this.#lastCallMs < IDLE_MS;
-    this.#lastCallMs = nowMs;
-    const hasFailed = nowMs - this.#failedAtMs < STREAM_RETRY_MS;
-    if (!isFrequent || hasFailed || encoded.length > MAX_STREAMED_BYTES) return sendUnary();
-
-    let call = this.stream.call(encoded, metadata, options, (error, response) => {
-      const isStreamFailure = error !== null && problemOf(error) === undefined;
-      if (isStreamFailure) this.#failedAtMs = performance.now();
-      if (isStreamFailure && isUnknownMethod(error)) call = sendUnary();
-      else callback(error, response);
+    }
+    return this.stream.call(encoded, metadata, options, (error, response) => {
+      if (error !== null && problemOf(error) === undefined) this.#failedAtMs = performance.now();
+      callback(error, response);
     });
-    return { cancel: () => call.cancel() };
   };
-}
-
-/** Whether an older node, or a proxy that lists methods, rejected the stream. None of its calls has run. */
-function isUnknownMethod(error: ServiceError): boolean {
-  const { code } = isServiceError(error.cause) ? error.cause : error;
-  return code === status.UNIMPLEMENTED || code === status.PERMISSION_DENIED;
 }
 
 /** Wraps a request that is already encoded. Every stream has the fields of `StreamSubmissionsRequest`. */

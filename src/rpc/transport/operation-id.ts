@@ -31,7 +31,7 @@ export function withOperation<Request extends { readonly operation?: Operation |
   { path, requestSerialize }: FingerprintedMethod<Request>,
 ): Request {
   if (operation.fingerprint !== "") return { ...request, operation };
-  // An older node drops the writer.
+  // A resend may name another writer.
   const content = requestSerialize({ ...request, operation: undefined, writer: undefined });
   const fingerprint = createHash("sha256").update(path).update(content).digest("base64url");
   return { ...request, operation: { ...operation, fingerprint } };

@@ -14,8 +14,6 @@ const SERVER_COMMAND = "taskmesh-js";
 interface Greeting {
   readonly gateway: string;
   readonly nodes: readonly { readonly address: string }[];
-  /** Older servers omit it, and would never respond to a request. */
-  readonly faults?: boolean;
 }
 
 export class ServerProcess {
@@ -65,9 +63,6 @@ export class ServerProcess {
 
   /** Resolves with the command's result, which is empty if it has none. */
   async request(command: FaultCommand): Promise<string> {
-    if ((await this.started).faults !== true) {
-      throw new Error("this taskmesh server cannot inject faults; upgrade the server package");
-    }
     const id = (this.#lastRequestId += 1);
     this.#child.stdin.write(`${JSON.stringify({ id, ...command })}\n`);
     const response = await Promise.race([

@@ -108,8 +108,7 @@ export async function startTestMesh(options: TestMeshOptions = {}): Promise<Test
   const { command, config, nodes: count = 1 } = options;
   const server = new ServerProcess(command, [
     ...(config === undefined ? [] : ["--config", config]),
-    // Older servers reject this flag.
-    ...(count === 1 ? [] : ["--nodes", String(count)]),
+    ...["--nodes", String(count)],
   ]);
   const addresses = await server.started;
   const nodes = addresses.nodes.map(({ address }) => address);

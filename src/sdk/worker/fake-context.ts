@@ -32,7 +32,6 @@ import { progressOf } from "../../worker/attempts/progress.js";
 import type { Handler } from "./handlers.js";
 import { MemorySteps } from "./memory-steps.js";
 import { SimulatedRuns } from "./simulated-runs.js";
-import { MAX_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
 export interface FakeContextOptions {
   /** Attempt number. Default: 1. */
@@ -328,7 +327,7 @@ export async function runHandler<Data, Returned>(
   const task = { ...FAKE_TASK, attempt: context.attempt, createdAt: new Date() };
   const run = (): unknown => handler({ ...task, data: jsonRoundTrip(data) as Data }, context);
   const returned = await (runners.get(context)?.(run) ?? run());
-  const result = resultOf(returned, MAX_VALUE_BYTES);
+  const result = resultOf(returned);
   if (result.kind === "result") return JSON.parse(result.json) as AsJson<Returned>;
   throw new TypeError(result.failure.error?.message);
 }

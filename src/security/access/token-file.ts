@@ -22,7 +22,7 @@ const base64urlBytes = (count: number) =>
 
 const utcTimestamp = z.iso.datetime();
 
-/** A time with any offset. It is converted to UTC, so that older releases can read the file when it is written back. */
+/** A time with any offset. It is converted to UTC. */
 const timestamp = z
   .string({ error: 'must be a string with a time zone, such as "2030-01-31T12:00:00Z"' })
   .transform((text, context) => {

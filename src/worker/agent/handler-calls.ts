@@ -51,8 +51,6 @@ const RETRY_FOR_MS = 30_000;
 const MAX_RESULTS_BYTES = 4 * MAX_VALUE_BYTES;
 /** Minimum delay between retries. */
 const RETRY_MS = 200;
-/** Older nodes cannot list results, and allow this many dependencies. */
-const MAX_SINGLE_READS = 100;
 /** More children are read from the list of all children. */
 const MAX_SINGLE_OUTCOMES = 16;
 /**
@@ -350,22 +348,15 @@ export class HandlerCalls {
     limit: RetryLimit,
     signal: AbortSignal,
   ): AsyncGenerator<Omit<StoredResult, "isLeftOut">> {
-    if (task.after.length <= MAX_SINGLE_READS) {
-      for (const id of task.after) {
-        const request = { id, waitMs: 0, linearizable: false, minIndex: task.fence };
-        const found = await unlessRemoved(signal, limit, () => this.#mesh.get(request, signal));
-        requireReadable(`the result of ${id}`, found ?? {});
-        yield {
-          id,
-          status: found === undefined ? "gone" : statusName[found.status],
-          resultJson: found?.result ?? "",
-        };
-      }
-      return;
-    }
+    if (task.after.length === 0) return;
     let cursor = "";
     do {
-      const page = await this.#listRelated(task, { relation: "dependencies", cursor }, signal);
+      const page = await this.#listRelated(
+        task,
+        { relation: "dependencies", cursor },
+        signal,
+        limit,
+      );
       yield* page.results;
       cursor = page.nextCursor;
     } while (cursor !== "");
@@ -375,8 +366,9 @@ export class HandlerCalls {
     task: RequestingTask,
     meshRequest: Omit<RelatedRequest, "kind">,
     signal: AbortSignal,
+    retryLimit?: RetryLimit,
   ): Promise<RelatedPage> {
-    const page = await this.#listResults(task, meshRequest, 0, signal);
+    const page = await this.#listResults(task, meshRequest, 0, signal, retryLimit);
     return { kind: "related", results: page.results.map(resultOf), nextCursor: page.nextCursor };
   }
 
@@ -408,6 +400,7 @@ export class HandlerCalls {
     { relation, cursor, maxIndex }: Omit<RelatedRequest, "kind">,
     limit: number,
     signal: AbortSignal,
+    retryLimit = NO_LIMIT,
   ): Promise<ResponseOf<"listTaskResults">> {
     const request = {
       id: task.taskId,
@@ -417,7 +410,7 @@ export class HandlerCalls {
       maxIndex,
       minIndex: this.#minIndex(task),
     };
-    return withRetries(signal, NO_LIMIT, () => this.#mesh.listResults(request, signal));
+    return withRetries(signal, retryLimit, () => this.#mesh.listResults(request, signal));
   }
 }
 

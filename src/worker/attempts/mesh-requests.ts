@@ -1,7 +1,6 @@
 // A running handler's requests to the mesh, and their responses. Both are plain data, because they may cross
 // threads and processes.
 import { createHash } from "node:crypto";
-import { StepKind } from "../../gen/mesh/v1/steps.js";
 import type { TraceCarrier } from "../../platform/tracing/trace-context.js";
 import {
   AttemptAborted,
@@ -147,7 +146,7 @@ export type MeshResponse =
   | {
       readonly kind: "steps";
       readonly steps: readonly StoredStep[];
-      /** The fence of the previous run if it was suspended, or else 0. Undefined from an older node. */
+      /** The fence of the previous run if it was suspended, or else 0. */
       readonly suspendedFence?: number | undefined;
     }
   | { readonly kind: "stopped"; readonly child: StoppedChild }
@@ -255,9 +254,6 @@ export class MeshRequests implements StepStore {
       await this.#request("recorded", { kind: "record", step });
     } catch (cause) {
       if (!(cause instanceof MeshRequestError)) throw cause;
-      const isUnsupported = cause.code === "not_upgraded" || cause.field === "kind";
-      if (step.kind === StepKind.UNDOABLE && isUnsupported)
-        throw new Error("ctx.step: undo needs mesh version 7; upgrade every node first", { cause });
       if (cause.code !== "invalid_field" && cause.code !== "too_many_items") throw cause;
       throw new NonRetryableError(`step "${step.name}" cannot be stored: ${cause.message}`, {
         cause,

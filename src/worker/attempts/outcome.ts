@@ -12,7 +12,11 @@ import {
   type TaskError,
 } from "../../gen/mesh/v1/task.js";
 import type { TaskFailure } from "../../gen/mesh/v1/worker_service.js";
-import { SMALL_VALUE_BYTES, tooLargeRule } from "../../contract/input/value-limits.js";
+import {
+  MAX_VALUE_BYTES,
+  SMALL_VALUE_BYTES,
+  tooLargeRule,
+} from "../../contract/input/value-limits.js";
 
 /** Maximum lengths of an error's strings, in characters. */
 export const MAX_ERROR_NAME_LENGTH = 128;
@@ -50,27 +54,25 @@ type ReturnedResult = Extract<AttemptResult, { readonly kind: "result" | "failur
 const NULL_RESULT = { kind: "result", json: "null" } as const;
 
 /** Serializes a handler's return value as JSON. `undefined` becomes null. */
-export function resultOf(value: unknown, maxResultBytes: number): ReturnedResult {
-  if ((value === undefined || value === null) && maxResultBytes >= NULL_RESULT.json.length) {
-    return NULL_RESULT;
-  }
+export function resultOf(value: unknown): ReturnedResult {
+  if (value === undefined || value === null) return NULL_RESULT;
   let json: string | undefined;
   try {
-    if (isLongerThan(value, Math.max(maxResultBytes, SMALL_VALUE_BYTES)))
+    if (isLongerThan(value, MAX_VALUE_BYTES))
       return unusableResultFailure(
-        `the handler's result ${tooLargeRule("too many", maxResultBytes)}`,
+        `the handler's result ${tooLargeRule("too many", MAX_VALUE_BYTES)}`,
       );
-    json = stringifyField("result", value === undefined ? null : value);
+    json = stringifyField("result", value);
   } catch (error) {
     // V8 draws the whole path of a cycle, over several lines.
     const reason = describeThrown(error).replace(/\n\s+-->.*\n\s+---/s, ":");
     return unusableResultFailure(`the handler's result is not JSON: ${reason}`);
   }
-  return resultOfJson(json ?? NULL_RESULT.json, maxResultBytes);
+  return resultOfJson(json ?? NULL_RESULT.json);
 }
 
 /** Validates a result that is already JSON text. */
-export function resultOfJson(json: string, maxResultBytes: number): ReturnedResult {
+export function resultOfJson(json: string, maxResultBytes = MAX_VALUE_BYTES): ReturnedResult {
   const sizeBytes = Buffer.byteLength(json);
   if (sizeBytes > maxResultBytes)
     return unusableResultFailure(`the handler's result ${tooLargeRule(sizeBytes, maxResultBytes)}`);

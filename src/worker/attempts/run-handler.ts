@@ -9,9 +9,7 @@ import { takesJsonText } from "./text-handlers.js";
 import { AttemptContext } from "./attempt-context.js";
 import {
   type HandledTask,
-  MeshRequestError,
   NonRetryableError,
-  RetryAfterError,
   type TaskHandler,
   type WorkerMiddleware,
 } from "./handler.js";
@@ -131,7 +129,7 @@ export async function runHandler(
   options: RunHandlerOptions,
   workflow = workflowOptionsOf(options.handler),
 ): Promise<AttemptResult> {
-  const { assignment, stopOrder, maxResultBytes, thread = threadRuns } = options;
+  const { assignment, stopOrder, thread = threadRuns } = options;
   const { taskId, type } = assignment;
   let data: unknown;
   try {
@@ -177,10 +175,10 @@ export async function runHandler(
       const mayHoldLimiter = context.run.steps.run.isBlocked || thread.isLimited(type);
       if (mayHoldLimiter && interruption.isResumable)
         parkedRuns.holdWeakly(taskId, assignment.fence, context);
-      return { kind: "suspended", suspension: await suspensionOf(context, interruption) };
+      return { kind: "suspended", suspension: suspensionOf(context, interruption) };
     }
     if (mayUseSteps && assignment.resumed === true) await recordEarlyReturn(context);
-    return resultOf(value, maxResultBytes);
+    return resultOf(value);
   } catch (error) {
     // Throwing in response to an abort is not a task failure.
     if (stopOrder.voidsResult) return ABORTED_RESULT;
@@ -227,21 +225,14 @@ function wake(context: AttemptContext): void {
   sendWake?.(assignment.taskId, assignment.fence);
 }
 
-async function suspensionOf(
+function suspensionOf(
   { run, options }: AttemptContext,
   { suspension, isResumable }: Extract<Interruption, { kind: "suspended" }>,
-): Promise<Suspension> {
-  const { fence, resumed } = options.assignment;
+): Suspension {
+  const { fence } = options.assignment;
   if (isResumable) return { ...suspension, events: [...suspension.events, wakeEventOf(fence)] };
-  // A snooze records nothing, so it is the only suspension that could reach a mesh without steps.
-  const response =
-    resumed === true ? undefined : await options.listener.sendRequest({ kind: "steps" });
   run.signal.throwIfAborted();
-  if (response?.kind !== "refused") return suspension;
-  const cause = new MeshRequestError(response);
-  throw new RetryAfterError(suspension.snoozeMs ?? 0, `ctx.snooze failed: ${String(cause)}`, {
-    cause,
-  });
+  return suspension;
 }
 
 function noteUseOfSteps(type: string, hasSteps: boolean): void {
@@ -300,7 +291,7 @@ function runChain(
           });
         throw error;
       }
-      if (index + 1 === options.middleware?.length) requireStorable(result, options.maxResultBytes);
+      if (index + 1 === options.middleware?.length) requireStorable(result);
       return result;
     };
     try {
@@ -321,8 +312,8 @@ function runChain(
  * Throws if the result cannot be stored, which would make the task dead. Middleware can then report the result,
  * or convert it from `error.result`.
  */
-function requireStorable(result: unknown, maxResultBytes: number): void {
-  const stored = resultOf(result, maxResultBytes);
+function requireStorable(result: unknown): void {
+  const stored = resultOf(result);
   if (stored.kind === "result") return;
   const error = new NonRetryableError(stored.failure.error?.message);
   unusableResultFailures.set(error, stored.failure);

@@ -159,7 +159,7 @@ export class AttemptRunner {
   }
 
   #run(
-    { number, assignment, maxResultBytes }: Assign,
+    { number, assignment }: Assign,
     stopOrder: StopOrder,
     { handler, middleware, around, onWake }: RunOptions,
   ): Promise<AttemptResult> {
@@ -170,7 +170,6 @@ export class AttemptRunner {
       around,
       assignment,
       stopOrder,
-      maxResultBytes,
       nowMs: builtins.nowMs,
       listener: {
         progress: (percent, data) => outbox.add({ kind: "progress", number, percent, data }),

@@ -188,7 +188,6 @@ export class PresenceStreams {
     for (const slot of this.#slots) slot.pingNow?.();
   }
 
-  /** An older node ignores `sharedBy`, and its workers do not share. */
   #pingOf({ number, address }: Slot, ids: string[]): HoldRequest {
     const sharedBy = this.#options.mayShare === true ? { ids } : undefined;
     return { workerId: ids[0] ?? "", slot: number, address, sharedBy };

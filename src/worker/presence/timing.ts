@@ -37,8 +37,8 @@ export const SHORT_GRACE: Grace = {
 };
 /**
  * The grace period of a node's stream, and of a stream through a proxy, which may be restarting. `releaseMs`
- * must not exceed the `reportMs` of `SHORT_GRACE`: after that time, older witnesses no longer report the cover
- * that they gave.
+ * must not exceed the `reportMs` of `SHORT_GRACE`: after that time, the witnesses of direct streams no longer
+ * report the cover that they gave.
  */
 export const LONG_GRACE: Grace = {
   reportMs: 9_000,

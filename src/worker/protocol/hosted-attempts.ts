@@ -50,14 +50,14 @@ export class HostedAttempts implements AttemptHost {
     return this.#lastNumber;
   }
 
-  run({ assignment, maxResultBytes, stopOrder, listener }: PlacedAttempt): Promise<AttemptResult> {
+  run({ assignment, stopOrder, listener }: PlacedAttempt): Promise<AttemptResult> {
     this.#lastNumber += 1;
     const number = this.#lastNumber;
     this.#suspended?.delete(assignment.taskId);
     return new Promise((settle) => {
       this.open.set(number, { assignment, listener, settle });
       listener.hosted?.(this, number);
-      this.#send({ kind: "assign", number, assignment, maxResultBytes });
+      this.#send({ kind: "assign", number, assignment });
       stopOrder.onRequested((reason) => {
         if (this.open.has(number)) this.#send({ kind: "cancel", number, reason });
       });

@@ -36,7 +36,6 @@ export interface Assign {
   readonly kind: "assign";
   readonly number: AttemptNumber;
   readonly assignment: TaskAssignment;
-  readonly maxResultBytes: number;
 }
 
 /** The attempt commands that every host supports. */

@@ -45,7 +45,6 @@ describe("the cluster", () => {
   });
 
   it.for([
-    ["n2/log", 503, "not_upgraded", "n2 runs a release that cannot show its log: upgrade it"],
     ["n9/log", 404, "not_found", "there is no node n9: choose one of n1, n2, n3"],
     ["n1/log?from=0", 422, "invalid_field", "from: must be a log index, which starts at 1"],
     ["n1/log?limit=101", 422, "invalid_field", "from 1 to 100"],

@@ -303,15 +303,3 @@ describe("the other task calls", () => {
     expect(retried.json()).toMatchObject({ id, status: "pending" });
   });
 });
-
-// An older node would ignore the name, and change every dead letter of the queue.
-it.each([
-  ["POST", "/dead-letters/retry"],
-  ["DELETE", "/dead-letters"],
-] as const)("%s %s with a job name needs mesh version 5", async (method, url) => {
-  const payload = { queue: "mail", jobName: "welcome" };
-
-  const response = await mesh.app.inject({ method, url, payload });
-
-  expect(response.json()).toMatchObject({ code: "not_upgraded", field: "jobName" });
-});

@@ -23,7 +23,6 @@ import { TestTokens } from "../../support/tokens.js";
 
 interface Options {
   readonly handler?: UnaryMethod<AppendTaskLogRequest, { count: number }>;
-  readonly hasStream?: boolean;
   readonly gate?: Partial<CallGateOptions>;
   readonly token?: string;
 }
@@ -32,7 +31,6 @@ const log = new RecordingLog();
 
 async function start({
   handler = ({ id }) => Promise.resolve({ count: id.length }),
-  hasStream = true,
   gate,
   token,
 }: Options = {}) {
@@ -40,7 +38,7 @@ async function start({
   vi.useFakeTimers({ toFake: ["performance", "setTimeout", "clearTimeout"] });
   const implementation = {
     appendTaskLog: unaryHandler(handler, log),
-    ...(hasStream && { streamLogAppends: carrierHandler(handler, log) }),
+    streamLogAppends: carrierHandler(handler, log),
   };
   const server = await createGrpcServer({
     ...{
@@ -101,17 +99,6 @@ test("an idle stream does not keep the process alive", async () => {
   await pending;
 
   expect(sockets()).toBe(whilePending - 1);
-});
-
-test("a node without the stream gets unary calls", async () => {
-  const { append, opened } = await start({ hasStream: false });
-
-  expect(await Promise.all(["a", "bb", "ccc"].map(append))).toEqual(
-    [1, 2, 3].map((count) => ({ count })),
-  );
-  await append("d");
-
-  expect(opened()).toEqual({ unary: 4, streams: 1 });
 });
 
 test("a call does not wait behind slow ones", async () => {

@@ -291,9 +291,6 @@ describe("undo", () => {
     expect(await nested.finish()).toMatchObject(deadWith('move it to step "pay"'));
     const plain = new SimulatedTask((ctx) => act(ctx, "charge", { undo }));
     expect(await plain.finish()).toMatchObject(deadWith("workflow()"));
-    const old = workflowTask((ctx) => act(ctx, "charge", { undo }).catch(() => null));
-    old.rejectWrite = ({ name }) => (name.includes(":undoable:") ? "not_upgraded" : undefined);
-    expect(JSON.stringify(await old.finish())).toContain("upgrade every node");
     expect(done).toEqual([]);
   });
 });

@@ -332,7 +332,6 @@ export class SimulatedTask {
         void process
           .io(HOP_MS)
           .then(() => this.#sendEvent(event?.name ?? `taskmesh:wake:${target}`, event?.value)),
-      maxResultBytes: 1_000_000,
       nowMs: now,
     }).then(async (result) => {
       if (this.stopped.has(order)) this.stopped.set(order, result);

@@ -144,6 +144,10 @@ export class FakeNode {
         }
         respond(callback, () => ({ task: this.#find(call.request.id) }));
       },
+      streamTaskReads: streamed((request: GetTaskRequest) => {
+        this.reads.push(request);
+        return this.holdReads ? undefined : { task: this.#find(request.id) };
+      }),
       listTasks: unary((request: ListTasksRequest) => {
         this.lists.push(request);
         this.#rejectOnce();

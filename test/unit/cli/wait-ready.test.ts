@@ -41,22 +41,6 @@ test("waits through a restart of the gateway and a result that does not hold", a
   expect(printed).toMatch(/^.*cannot reach a gateway.*\n.*waiting: copying: 10%\n/);
 });
 
-test("asks an upgraded machine if the gateway is older", async () => {
-  const members = [{ address: "a:50051" }, { address: "b:50051" }, { address: "[::1]:50051" }];
-  const bodies: Record<string, object> = {
-    "https://a:5000/health": { status: "healthy" },
-    "https://a:5000/cluster": { members },
-    "https://[::1]:5000/health": READY,
-  };
-
-  const gateway = await waitUntilReady(
-    gatewayWith((url) => bodies[url]),
-    60_000,
-  );
-
-  expect(gateway.url).toBe("https://[::1]:5000");
-});
-
 test("waits for the machines that init has added, although the mesh reports that it is ready", async () => {
   const directory = mkdtempSync(path.join(tmpdir(), "taskmesh-ready-"));
   onTestFinished(() => rmSync(directory, { recursive: true }));
@@ -102,7 +86,6 @@ test("waits for the machines that init has added, although the mesh reports that
 
 test.each([
   ["the timeout", gatewayWith(() => waiting("n2 is down")), 0, /not ready after 0s: n2 is down/],
-  ["only older gateways", gatewayWith(() => ({ members: [] })), 0, /older release/],
   ["a rejected token", gatewayWith(() => ({ code: "unauthenticated" }), 401), 600_000, /401/],
 ])("fails for %s", async (_, gateway, timeoutMs, message) => {
   await expect(waitUntilReady(gateway, timeoutMs)).rejects.toThrow(message);

@@ -20,7 +20,6 @@ export class ScriptedTask {
   counts = { total: 0, completed: 0, dead: 0, cancelled: 0 };
   descendants = this.counts;
   incomplete: string | undefined;
-  errorCode: string | undefined;
   readonly wake = vi.fn();
   readonly #id = randomUUID();
 
@@ -39,7 +38,6 @@ export class ScriptedTask {
       handler,
       middleware,
       stopOrder: this.order,
-      maxResultBytes: 1_000,
       nowMs: Date.now,
       assignment: assignmentOf(this.type, {
         taskId: this.#id,
@@ -70,9 +68,6 @@ export class ScriptedTask {
 
   async #respond(request: MeshRequest): Promise<MeshResponse> {
     await turns();
-    const code = this.errorCode;
-    if (code !== undefined)
-      return { kind: "refused", code, message: code, field: "", retryAfterMs: 0 };
     if (request.kind === "record") {
       const status = request.step.kind === StepKind.RUN ? StepStatus.COMPLETED : StepStatus.WAITING;
       const position = this.steps.length;

@@ -72,11 +72,8 @@ async function showOnce(options: StatusOptions): Promise<void> {
   const { waitReady = false, timeout } = options;
   if (timeout !== undefined && !waitReady) throw usageError("--timeout requires --wait-ready");
   const gateway = gatewayOf(options);
-  const meshStatus = await fetchStatus(
-    waitReady
-      ? await waitUntilReady(gateway, timeout ?? READY_TIMEOUT_MS, configOf(options))
-      : gateway,
-  );
+  if (waitReady) await waitUntilReady(gateway, timeout ?? READY_TIMEOUT_MS, configOf(options));
+  const meshStatus = await fetchStatus(gateway);
   printOutput(options, meshStatus, () => statusLines(meshStatus));
   if (meshStatus.health.status === "unhealthy") throw new ExitError("the mesh is unhealthy");
 }

@@ -4,7 +4,7 @@ import { formatExactDuration } from "../../../contract/input/duration.js";
 import { parseHostPort } from "../../../contract/input/host-port.js";
 import type { ClusterJson } from "../../../contract/resources/cluster.js";
 import type { HealthReport } from "../../../contract/resources/overview.js";
-import { type GatewayClient, gatewayClient, objectsOf } from "../../../tooling/gateway-client.js";
+import { type GatewayClient } from "../../../tooling/gateway-client.js";
 import { listedMachines } from "../../connect/mesh-addresses.js";
 import { gatewayHostsOf } from "../../connect/named-mesh.js";
 import type { configOf } from "../../context.js";
@@ -25,22 +25,23 @@ type Loaded = ReturnType<typeof configOf>;
 
 /**
  * Prints what it is waiting for. The gateway itself may be restarting.
- * @returns the gateway that reported the mesh as ready
  * @throws ExitError after the timeout
  */
 export async function waitUntilReady(
-  first: GatewayClient,
+  gateway: GatewayClient,
   timeoutMs: number,
   loaded?: Loaded,
-): Promise<GatewayClient> {
+): Promise<void> {
   const deadlineMs = performance.now() + timeoutMs;
   const printWait = waitPrinter();
-  let gateway = first;
   let readySinceMs: number | undefined;
   for (;;) {
     let reasons: readonly string[];
     try {
-      ({ gateway, reasons } = await readReadiness(gateway));
+      const { readiness } = await gateway.call<Required<HealthReport>>("/health", {
+        accept: [503],
+      });
+      reasons = readiness.reasons;
       if (reasons.length === 0 && loaded) reasons = await missingMachines(gateway, loaded);
     } catch (error) {
       const line = exitLineOf(error);
@@ -56,30 +57,9 @@ export async function waitUntilReady(
         );
       readySinceMs = undefined;
       printWait(text);
-    } else if (nowMs - (readySinceMs ??= nowMs) >= STEADY_MS) return gateway;
+    } else if (nowMs - (readySinceMs ??= nowMs) >= STEADY_MS) return;
     await sleep(POLL_MS);
   }
-}
-
-/** During an upgrade, the gateway may run a release that cannot tell. Another machine's gateway is then used. */
-async function readReadiness(
-  gateway: GatewayClient,
-): Promise<{ readonly gateway: GatewayClient; readonly reasons: readonly string[] }> {
-  const read = async (from: GatewayClient) => {
-    const { readiness } = await from.call<HealthReport>("/health", { accept: [503] });
-    return readiness && { gateway: from, reasons: readiness.reasons };
-  };
-  const own = await read(gateway);
-  if (own !== undefined) return own;
-  const { members } = await gateway.call<ClusterJson>("/cluster");
-  const others = objectsOf(members).map(({ address }) => {
-    const url = new URL(gateway.url);
-    const { host = url.hostname } = parseHostPort(address) ?? {};
-    url.hostname = host.includes(":") ? `[${host}]` : host;
-    return read(gatewayClient(url.href, gateway.fetch)).catch(() => undefined);
-  });
-  const reason = `the gateway at ${gateway.url} runs an older release, and no upgraded one responds: specify one with --url`;
-  return (await Promise.all(others)).find(Boolean) ?? { gateway, reasons: [reason] };
 }
 
 /**
@@ -88,9 +68,7 @@ async function readReadiness(
  */
 async function missingMachines(gateway: GatewayClient, loaded: Loaded): Promise<string[]> {
   const { connection, redis } = loaded.config;
-  const { members, removed } = await gateway.call<ClusterJson>("/cluster");
-  // An older release cannot distinguish a new machine from one that was removed.
-  if (!removed) return [];
+  const { members, removed } = await gateway.call<ClusterJson & { removed: string[] }>("/cluster");
   const named = connection ? gatewayHostsOf(connection) : redis.supervised ? redis.sentinels : [];
   if (named.length >= SMALLEST_GROUP && members.length + removed.length < SMALLEST_GROUP)
     return [`only ${members.length} of ${named.length} machines have joined`];

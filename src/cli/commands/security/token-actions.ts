@@ -68,7 +68,7 @@ export async function add(name: string, options: TokensOptions): Promise<void> {
     const { file, loaded, mesh } = target;
     const listed = isMeshToken(entry) ? MESH_ROLE : await listFrom(mesh);
     if (entry.grants.some(({ role }) => role === "monitor") && !("failure" in listed)) {
-      // An older process could not read the token file any more.
+      // A process of release 0.6 could not read the token file any more.
       const cluster = await mesh?.call("getCluster", { withoutCounts: true });
       if (cluster !== undefined && "version" in cluster && cluster.version < VERSION_9)
         throw new ExitError(notUpgraded("the role monitor", VERSION_9).message);
@@ -142,8 +142,8 @@ export async function remove(name: string, options: TokensOptions): Promise<void
     }
     if (isReadOnly) throw unchanged(file, result);
     const { code, message } = result.failure;
-    // In these cases, changing the file is the whole job, as in earlier releases.
-    const isFileOnly = ["no_config", "mesh_role", "not_upgraded"].includes(code);
+    // In these cases, changing the file is the whole job.
+    const isFileOnly = code === "no_config" || code === "mesh_role";
     if (filed.length === 0 || !(isFileOnly || options.file !== undefined || mesh?.sharesFile)) {
       throw new ExitError(
         `the revocation of ${name} is not yet in effect (${message}): the token was deleted from ${file}, ` +

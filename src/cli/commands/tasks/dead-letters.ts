@@ -118,9 +118,7 @@ async function retryOrDrop(action: "retry" | "drop", options: DeadLetterOptions)
       const changedIds = Array.isArray(page.ids) ? page.ids.map(textOf) : [];
       ids.push(...changedIds);
       cursor = textOf(page.nextCursor) || undefined;
-      // An older mesh returns no cursor, and would skip the same tasks again.
-      const canContinue = cursor !== undefined || changedIds.length > 0;
-      if (options.all !== true || !page.more || !canContinue) return page.more;
+      if (options.all !== true || cursor === undefined) return page.more;
     }
   });
   const pastTense = PAST_TENSE[action];

@@ -189,8 +189,7 @@ function readSchedules(file: string): unknown {
 }
 
 function scheduleRow(one: ScheduleJson): string[] {
-  // A gateway or leader of an earlier release does not report skips.
-  const skipped = one.skipped || 0;
+  const { skipped } = one;
   return [
     textOf(one.name),
     typeof one.everyMs === "number"
@@ -265,15 +264,10 @@ async function edit(
   const { cron, every, timezone, type, queue, concurrencyKey, skipMissed, replace } = options;
   const data = options.data === undefined ? undefined : parseData(options.data);
   const isDefinition = (cron ?? every) !== undefined && type !== undefined;
-  const existing = replace === true && !isDefinition ? undefined : await find(gateway, path);
-  const current = replace === true ? undefined : existing;
-  const fieldUpdate = <T>(
-    requested: T | false | undefined,
-    stored: T | null = null,
-  ): T | null | undefined => {
-    if (requested !== undefined) return requested === false ? null : requested;
-    return replace === true && stored !== null ? null : undefined;
-  };
+  const current = replace === true ? undefined : await find(gateway, path);
+  /** The gateway keeps an omitted field, and removes one that is null. */
+  const fieldUpdate = <T>(requested: T | false | undefined): T | null | undefined =>
+    requested === false || (requested === undefined && replace === true) ? null : requested;
   if (current === undefined && !isDefinition) {
     const problem =
       replace === true ? "--replace needs a whole schedule" : "the schedule does not exist";
@@ -283,12 +277,11 @@ async function edit(
     ([, value]) => value !== undefined,
   );
   const body = {
-    // Omitted fields are kept, and a gateway of an earlier release would reject them.
     cron: cron ?? (every === undefined ? current?.cron : undefined),
     everyMs: every,
-    startAt: fieldUpdate(options.startAt, existing?.startAt),
-    endAt: fieldUpdate(options.endAt, existing?.endAt),
-    limit: fieldUpdate(options.limit, existing?.limit),
+    startAt: fieldUpdate(options.startAt),
+    endAt: fieldUpdate(options.endAt),
+    limit: fieldUpdate(options.limit),
     timezone: timezone ?? current?.timezone,
     task: { ...current?.task, ...Object.fromEntries(changes) },
     paused: options.paused ?? (current?.paused === true || undefined),

@@ -113,7 +113,7 @@ export function retryCommand(): Command {
 
 async function retry(id: string, options: RetryOptions): Promise<void> {
   const { dependents, failed, fromStep } = options;
-  // An older gateway has no preview, and the retry reports any other error itself.
+  // If the preview fails, the retry reports the cause.
   const preview =
     fromStep === undefined || options.json === true
       ? undefined

@@ -11,7 +11,6 @@ import { Assignment, Release } from "../../../gen/mesh/v1/command.js";
 import { TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import type { QueueChange, RunningTask } from "../../../contract/worker-protocol.js";
 import { withHandlerFields } from "../../../contract/resources/submission.js";
-import { SMALL_VALUE_BYTES } from "../../../contract/input/value-limits.js";
 
 interface AssignedTask {
   readonly running: RunningTask;
@@ -27,7 +26,6 @@ export class AssignedTasks {
   readonly #tasks = new HighChurnMap<string, AssignedTask>();
   readonly #slots: number;
   #seenIndex = 0;
-  #maxResultBytes = SMALL_VALUE_BYTES;
 
   constructor(slots: number) {
     this.#slots = slots;
@@ -36,11 +34,6 @@ export class AssignedTasks {
   /** The highest log index that a node has reported. */
   get seenIndex(): number {
     return this.#seenIndex;
-  }
-
-  /** The limit that the latest assignment named. An older node would reset the stream for a larger result. */
-  get maxResultBytes(): number {
-    return this.#maxResultBytes;
   }
 
   get size(): number {
@@ -104,7 +97,6 @@ export class AssignedTasks {
         createdAtMs: task.createdAtMs ?? nowMs,
       });
       this.#seenIndex = Math.max(this.#seenIndex, fence);
-      this.#maxResultBytes = task.maxResultBytes ?? SMALL_VALUE_BYTES;
       this.#tasks.set(taskId, { running, definition, hasOrderedKey: task.ordered === true });
       return { kind: "assigned", running };
     });

@@ -69,10 +69,6 @@ export interface MeshWorkerOptions {
    * still alive may report this process as dead.
    */
   readonly outlivesWitnesses?: boolean;
-  /**
-   * Whether to slow down while there are no tasks, however small the fleet is. It applies only while the streams are
-   * not shared. Default: no.
-   */
   readonly mayIdle?: () => boolean;
 }
 
@@ -306,13 +302,9 @@ export class MeshWorker {
   }
 
   /** Undefined while the worker needs a fresh permit, or waits for the mesh. */
-  #paceRequest(): Pick<WorkerKeepalive, "idle" | "steady"> | undefined {
-    const { application, mayIdle } = this.#options;
+  #paceRequest(): Pick<WorkerKeepalive, "steady"> | undefined {
     if (this.#draining || performance.now() < this.#activeUntilMs) return undefined;
-    if (!application.runsAll(this.#tasks.held())) return undefined;
-    const isIdle =
-      this.#tasks.size === 0 && !this.#group.isShared(this.#member) && mayIdle?.() === true;
-    return { steady: true, idle: isIdle || undefined };
+    return this.#options.application.runsAll(this.#tasks.held()) ? { steady: true } : undefined;
   }
 
   #handleLease(grant: LeaseGrant): void {
@@ -374,8 +366,12 @@ export class MeshWorker {
   #reportAttached(): void {
     if (this.#pendingWelcome === undefined) return;
     const { workerId, nodes } = this.#pendingWelcome;
-    this.#options.application.send({ kind: "attached", workerId, nodes });
     this.#pendingWelcome = undefined;
+    const stream = this.#group.streamOf(this.#member);
+    void stream?.versionCheck?.then(() => {
+      if (stream.members.has(this.#member))
+        this.#options.application.send({ kind: "attached", workerId, nodes });
+    });
   }
 
   #createAgent(leaseMs: number): WorkerAgent {
@@ -410,7 +406,6 @@ export class MeshWorker {
             types.has(type) || types.has(FALLBACK_TYPE) ? { place: "host" } : undefined,
         },
         places: { host: application },
-        maxResultBytes: () => this.#tasks.maxResultBytes,
         failed: (assignment, result) => this.#logFailure(assignment, result),
       },
       mesh: {

@@ -22,7 +22,8 @@ import type {
 } from "../../../gen/mesh/v1/external_worker_service.js";
 import { messagesOf } from "../../../rpc/transport/batch-writer.js";
 import type { LeaderChannel } from "../../../worker/agent/worker-agent.js";
-import { findOtherLeader } from "./leader-lookup.js";
+import { meshTooOldMessage } from "../../../rpc/calls/mesh-rejection.js";
+import { findOldVersion, findOtherLeader } from "./cluster-queries.js";
 import { NodeRotation } from "./node-rotation.js";
 import { isConnected, StandbyClients } from "./standby-clients.js";
 import { type Channel, WorkStream } from "./work-stream.js";
@@ -98,11 +99,8 @@ export interface StreamMember {
 }
 
 export interface NodeStreamOptions extends MeshConnectionOptions {
-  /**
-   * Called when a node reports whether workers can share its stream. If they cannot, this must remove all members but
-   * the first. Default: there is only one member.
-   */
-  readonly onSharing?: ((isSupported: boolean) => void) | undefined;
+  /** Whether several members may be added. Default: no. */
+  readonly mayShare?: boolean;
   /** In [0, 1). */
   readonly random: () => number;
 }
@@ -147,6 +145,7 @@ export class NodeStream {
   /** Set while a reconnection waits for its turn. */
   #reconnect: (() => void) | undefined;
   #lookupCount = 0;
+  #versionCheck: Promise<void> | undefined;
 
   constructor(options: NodeStreamOptions) {
     this.#options = options;
@@ -163,6 +162,11 @@ export class NodeStream {
   /** The slowest recent response time, including the time to connect. */
   get responseMs(): number {
     return this.#responseMs;
+  }
+
+  /** Resolves once the members have been rejected, if the mesh is too old. Undefined before the first welcome. */
+  get versionCheck(): Promise<void> | undefined {
+    return this.#versionCheck;
   }
 
   get members(): ReadonlySet<StreamMember> {
@@ -238,7 +242,7 @@ export class NodeStream {
     const connection: Connection = {
       node,
       client,
-      stream: new WorkStream(client, this.#options.onSharing !== undefined, () => {
+      stream: new WorkStream(client, this.#options.mayShare === true, () => {
         if (this.#connection === connection) this.#startTimeout(connection);
       }),
       isWelcomed: false,
@@ -256,7 +260,7 @@ export class NodeStream {
     // An error that ends the stream is emitted in the same turn, and takes precedence.
     call.on("end", () => setImmediate(() => this.#failOver(connection, "it ended the stream")));
     this.#startTimeout(connection);
-    // The others wait for its welcome, because an older node would take their hellos for its own.
+    // The others wait for its welcome, which shows that the node is working.
     openChannel(connection, first);
   }
 
@@ -364,13 +368,19 @@ export class NodeStream {
     connection.isWelcomed = channel.isWelcomed = true;
     connection.smallAssignments = 0;
     this.#leaseMs ||= longLeaseMs;
-    if (!stream.isShared) {
-      stream.isShared = shared;
-      this.#options.onSharing?.(shared);
+    this.#versionCheck ??= this.#checkVersion(connection.client);
+    if (shared && !stream.isShared) {
+      stream.isShared = true;
       for (const member of this.#members)
         if (!stream.channels.has(member)) openChannel(connection, member);
     }
     if (this.#members.has(channel.worker)) channel.worker.onWelcome(welcome, channel);
+  }
+
+  async #checkVersion(client: Client): Promise<void> {
+    const version = await findOldVersion(client).catch(() => undefined);
+    if (version === undefined) return;
+    for (const member of this.#members) this.#reject(member, meshTooOldMessage(version));
   }
 
   async #moveToLeader(connection: Connection): Promise<void> {

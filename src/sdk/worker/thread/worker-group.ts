@@ -1,5 +1,5 @@
 // Lets the workers of one thread share a work stream and their presence streams, so that the thread proves its
-// liveness once for all of them. On a mesh before version 7, each has its own until the mesh is upgraded.
+// liveness once for all of them.
 import { MAX_STREAM_WORKERS } from "../../../contract/worker-protocol.js";
 import { grpcDialer } from "../../../worker/presence/grpc-dialer.js";
 import { PresenceStreams } from "../../../worker/presence/presence-streams.js";
@@ -18,8 +18,6 @@ interface Link {
   readonly stream: NodeStream;
   readonly witnessed: Map<StreamMember, Witnessed>;
   presence?: PresenceStreams | undefined;
-  /** Undefined until a node has responded. */
-  isShared: boolean | undefined;
 }
 
 export class WorkerGroup {
@@ -35,9 +33,11 @@ export class WorkerGroup {
   }
 
   add(member: StreamMember): void {
-    const accepts = ({ isShared, stream }: Link): boolean =>
-      isShared !== false && stream.members.size < MAX_STREAM_WORKERS;
-    this.#join(member, [...this.#links].find(accepts) ?? this.#createLink(undefined));
+    const link =
+      [...this.#links].find(({ stream }) => stream.members.size < MAX_STREAM_WORKERS) ??
+      this.#createLink();
+    this.#linkOf.set(member, link);
+    link.stream.add(member);
   }
 
   /** This looks like a crash to the witnesses, unless the worker has left them. */
@@ -51,10 +51,6 @@ export class WorkerGroup {
 
   streamOf(member: StreamMember): NodeStream | undefined {
     return this.#linkOf.get(member)?.stream;
-  }
-
-  isShared(member: StreamMember): boolean {
-    return this.#linkOf.get(member)?.isShared === true;
   }
 
   isWitnessed(member: StreamMember): boolean {
@@ -101,44 +97,10 @@ export class WorkerGroup {
     if (link.witnessed.size === 0) link.presence = undefined;
   }
 
-  #join(member: StreamMember, link: Link): void {
-    this.#linkOf.set(member, link);
-    link.stream.add(member);
-  }
-
-  #createLink(isShared: false | undefined): Link {
-    const stream = new NodeStream({
-      ...this.#mesh,
-      random: Math.random,
-      onSharing: this.#mayShare ? (isSupported) => this.#regroup(link, isSupported) : undefined,
-    });
-    const link: Link = { stream, witnessed: new Map(), isShared };
+  #createLink(): Link {
+    const stream = new NodeStream({ ...this.#mesh, random: Math.random, mayShare: this.#mayShare });
+    const link: Link = { stream, witnessed: new Map() };
     this.#links.add(link);
     return link;
-  }
-
-  #regroup(link: Link, isShared: boolean): void {
-    link.isShared = isShared;
-    const members = [...link.stream.members];
-    if (!isShared) {
-      for (const member of members.slice(1)) this.#move(member, this.#createLink(false));
-      return;
-    }
-    const target = [...this.#links].find(
-      (other) =>
-        other !== link &&
-        other.isShared === true &&
-        other.stream.members.size + members.length <= MAX_STREAM_WORKERS,
-    );
-    if (target === undefined) return;
-    for (const member of members) if (member.mayMove()) this.#move(member, target);
-  }
-
-  #move(member: StreamMember, target: Link): void {
-    const worker = this.#linkOf.get(member)?.witnessed.get(member);
-    this.stopWitnessing(member, { isLeaving: true });
-    this.remove(member);
-    this.#join(member, target);
-    if (worker !== undefined) this.startWitnessing(member, worker);
   }
 }

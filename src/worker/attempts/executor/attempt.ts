@@ -25,7 +25,6 @@ export interface TaskAssignment extends HandlerFields, HasStartDeadline {
   readonly createdAtMs?: number | undefined;
   readonly attempt: number;
   readonly maxAttempts: number;
-  /** A node of release 0.3 does not send it to its workers. */
   readonly backoff?: Backoff | undefined;
   /** Whether the task may have stored steps. */
   readonly resumed?: boolean | undefined;

@@ -20,7 +20,6 @@ import type { StopOrder } from "../stop-order.js";
 import { machineMs } from "../builtins.js";
 import { isLate, StartDeadlineTimer } from "../start-deadline.js";
 import { KEY_HOLD_MS, MAX_PREFETCH, UNSTARTED } from "../../../contract/worker-protocol.js";
-import { SMALL_VALUE_BYTES } from "../../../contract/input/value-limits.js";
 
 /** Maximum waiting assignments per slot. Further ones are handed back. */
 export const MAX_WAITING_PER_SLOT = 4;
@@ -304,8 +303,7 @@ export class Executor {
 
   #runAttempt(attempt: Attempt, stopOrder: StopOrder): Promise<AttemptResult> {
     const { assignment, taskType } = attempt;
-    const maxResultBytes = this.#options.maxResultBytes?.() ?? SMALL_VALUE_BYTES;
-    const placed = { assignment, maxResultBytes, stopOrder, listener: attempt };
+    const placed = { assignment, stopOrder, listener: attempt };
     if (taskType.place === "node")
       return runHandler({
         handler: taskType.handler,
@@ -391,7 +389,6 @@ export interface ExecutorOptions extends HandlerOutput {
   readonly mayStart?: () => boolean;
   /** Called for each attempt that failed or that its place handed back, before it is reported. */
   readonly failed?: (assignment: TaskAssignment, result: FailedResult) => void;
-  /** Called when an attempt starts. Default: what every mesh accepts. */
   readonly maxResultBytes?: () => number;
   /** Wall clock, milliseconds since the epoch. */
   readonly nowMs?: () => number;

@@ -8,7 +8,6 @@ import type { StopOrder } from "../stop-order.js";
 /** An attempt as the executor passes it to a place. */
 export interface PlacedAttempt {
   readonly assignment: TaskAssignment;
-  readonly maxResultBytes: number;
   /** After a stop order, only a result is reported, and only if the reason was a lost lease. */
   readonly stopOrder: StopOrder;
   readonly listener: AttemptListener;

@@ -15,7 +15,7 @@ import type { ChildOptions } from "../../../contract/task-types/index.js";
 import { childTrace } from "../application-spans.js";
 import type { ChildRequest } from "../mesh-requests.js";
 import { jsonText, resultOf } from "../outcome.js";
-import { MAX_VALUE_BYTES, SMALL_VALUE_BYTES } from "../../../contract/input/value-limits.js";
+import { SMALL_VALUE_BYTES } from "../../../contract/input/value-limits.js";
 
 const SHORT_BACKOFF_MS = 1_000;
 const MAX_STEP_ATTEMPTS = 1_000;
@@ -156,7 +156,7 @@ export function checkKeys(subject: string, options: unknown, keys: readonly stri
 
 export function serializeResult(name: string, value: unknown): string {
   if (value === undefined) return "";
-  const result = resultOf(value, MAX_VALUE_BYTES);
+  const result = resultOf(value);
   if (result.kind === "result") return result.json;
   const reason = result.failure.error?.message.replace("the handler's", "its");
   throw new NonRetryableError(`step "${name}" cannot be stored: ${reason}`);

@@ -54,9 +54,7 @@ export function workflow<Task = HandledTask, Context = HandlerContext, Returned 
   const declared = async (task: Task, context: Context): Promise<Returned> => {
     const declare = (context as Declarable | undefined)?.[DECLARE];
     if (declare === undefined)
-      throw new TypeError(
-        "a workflow needs the context of a worker or node of release 0.4 or later, or a fakeContext()",
-      );
+      throw new TypeError("a workflow needs the context of a worker or node, or a fakeContext()");
     const reading = declare(options);
     if (reading !== undefined) await reading;
     return await handler(task, context);

@@ -2,6 +2,7 @@
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
+import { MINIMUM_VERSION } from "../../../../src/contract/input/mesh-versions.js";
 import { z } from "zod";
 import {
   type Client,
@@ -458,52 +459,34 @@ describe("a closed client", () => {
   });
 });
 
-test("a mesh of version 4 receives no field that it would ignore", async () => {
-  for (const node of nodes) node.version = 4;
-  const other = await connect({ nodes: [nodeAt(0).address], timeoutMs: 3_000 });
-  onTestFinished(() => other.close());
-  const { id } = await other.submit("process", 1);
+describe("a mesh below the minimum version", () => {
+  beforeEach(() => {
+    for (const node of nodes) node.version = MINIMUM_VERSION - 1;
+  });
 
-  const outcomes = await Promise.allSettled([
-    other.edit(id, { jobData: 2, delayMs: 0 }),
-    other.retry(id, { fromStep: "charge" }),
-    other.cancelMany({ jobName: "charge" }),
-  ]);
+  test("is rejected with the remedy, and receives no call", async () => {
+    const options = { nodes: [nodeAt(0).address], timeoutMs: 3_000 };
+    const lazy = createClient(options);
+    onTestFinished(() => lazy.close());
 
-  expect(outcomes).toMatchObject(outcomes.map(() => ({ reason: { code: "not_upgraded" } })));
-});
+    const outcomes = await Promise.allSettled([connect(options), lazy.submit("process", 1)]);
 
-test("a mesh of version 5 receives no event ID", async () => {
-  for (const node of nodes) node.version = 5;
-  const other = await connect({ nodes: [nodeAt(0).address], timeoutMs: 3_000 });
-  onTestFinished(() => other.close());
-
-  await expect(other.sendEvent("a", "message", 1, { eventId: "1" })).rejects.toThrow(
-    "eventId requires mesh version 6",
-  );
-});
-
-describe("a mesh below version 4", () => {
-  test("receives no call", async () => {
-    for (const node of nodes) node.version = 3;
-    const other = await connect({ nodes: [nodeAt(0).address], timeoutMs: 3_000 });
-    onTestFinished(() => other.close());
-
-    await expect(other.submit("process", 1)).rejects.toMatchObject({ code: "not_upgraded" });
-
+    const message: unknown = expect.stringContaining("upgrade and start every node");
+    expect(outcomes).toMatchObject(
+      outcomes.map(() => ({ reason: { code: "not_upgraded", message } })),
+    );
     expect(callSizes()).toEqual([]);
   });
 
   test("receives the call once it has started", async () => {
-    for (const node of nodes) node.version = 1;
-    const other = await connect({ nodes: [nodeAt(0).address] });
-    onTestFinished(() => other.close());
+    const lazy = createClient({ nodes: [nodeAt(0).address] });
+    onTestFinished(() => lazy.close());
     const queries = nodeAt(0).clusterQueries;
-    const submitted = other.submit("process", 1);
+    const submitted = lazy.submit("process", 1);
     await vi.waitUntil(() => nodeAt(0).clusterQueries > queries + 3, 10_000);
     expect(callSizes()).toEqual([]);
 
-    for (const node of nodes) node.version = 4;
+    for (const node of nodes) node.version = MINIMUM_VERSION;
     await submitted;
 
     expect(callSizes()).toEqual([1]);

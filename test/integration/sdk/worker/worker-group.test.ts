@@ -1,5 +1,15 @@
-import { Server, ServerCredentials, type ServerDuplexStream } from "@grpc/grpc-js";
+import {
+  Server,
+  ServerCredentials,
+  type sendUnaryData,
+  type ServerDuplexStream,
+} from "@grpc/grpc-js";
 import { expect, onTestFinished, test } from "vitest";
+import { MINIMUM_VERSION } from "../../../../src/contract/input/mesh-versions.js";
+import {
+  ClusterServiceService,
+  GetClusterResponse,
+} from "../../../../src/gen/mesh/v1/cluster_service.js";
 import {
   ExternalWorkerHello,
   ExternalWorkerServiceService,
@@ -9,32 +19,33 @@ import {
 } from "../../../../src/gen/mesh/v1/external_worker_service.js";
 import { messagesOf } from "../../../../src/rpc/transport/batch-writer.js";
 import { WorkerGroup } from "../../../../src/sdk/worker/thread/worker-group.js";
+import { createWorker } from "../../../../src/sdk/worker/index.js";
 import { waitFor } from "../../../support/wait-for.js";
 
-type Stream = ServerDuplexStream<WorkRequest, WorkResponse>;
+const WELCOME = { ...WorkerWelcome.decode(new Uint8Array()), leaseMs: 60_000, shared: true };
+const CLUSTER = { ...GetClusterResponse.decode(new Uint8Array()), leaderAddress: "n1:50051" };
 
-const WELCOME = { ...WorkerWelcome.decode(new Uint8Array()), leaseMs: 60_000 };
-
-test("workers have their own streams to an older node, and share one after the upgrade", async () => {
-  let shared = false;
-  const streams = new Map<Stream, string[]>();
-  const welcome = (stream: Stream, channel?: number) =>
-    stream.write({
-      channel: shared ? channel : undefined,
-      kind: { $case: "welcome", value: { ...WELCOME, shared } },
-    });
+/** Starts a node that accepts every worker, and records the names on each stream. */
+async function startNode(version: () => number) {
+  const streams: string[][] = [];
   const server = new Server();
+  server.addService(ClusterServiceService, {
+    getCluster: (_: unknown, respond: sendUnaryData<GetClusterResponse>) =>
+      respond(null, { ...CLUSTER, version: version() }),
+  });
   server.addService(ExternalWorkerServiceService, {
-    work: (stream: Stream) => {
+    work: (stream: ServerDuplexStream<WorkRequest, WorkResponse>) => {
       const names: string[] = [];
-      streams.set(stream, names);
-      for (const event of ["end", "error", "cancelled"])
-        stream.on(event, () => streams.delete(stream));
+      streams.push(names);
       stream.on("data", (request: WorkRequest) => {
         for (const { channel, kind } of messagesOf(request)) {
-          if (kind?.$case !== "hello") continue;
-          names.push(kind.value.name);
-          welcome(stream, channel);
+          if (kind?.$case === "keepalive") {
+            const value = { sequence: kind.value.sequence, leaseMs: 60_000, term: 1, index: 0 };
+            stream.write({ channel, kind: { $case: "lease", value } });
+          } else if (kind?.$case === "hello") {
+            names.push(kind.value.name);
+            stream.write({ channel, kind: { $case: "welcome", value: WELCOME } });
+          }
         }
       });
     },
@@ -45,30 +56,46 @@ test("workers have their own streams to an older node, and share one after the u
     ),
   );
   onTestFinished(() => server.forceShutdown());
-  const records = () => [{ id: "n1", address: `127.0.0.1:${port}` }];
+  return { address: `127.0.0.1:${port}`, streams };
+}
+
+function startWorker(nodes: string): Promise<void> {
+  const handlers = { note: () => undefined };
+  const worker = createWorker({ nodes, handlers, stopOnSignals: false, log: () => undefined });
+  onTestFinished(() => worker.stop());
+  return worker.start();
+}
+
+test("the workers of a group share one stream", async () => {
+  const { address, streams } = await startNode(() => MINIMUM_VERSION);
   const group = new WorkerGroup({
-    directory: { records, formation: undefined },
+    directory: { records: () => [{ id: "n1", address }], formation: undefined },
     channel: undefined,
   });
   const attached = new Set();
   for (const name of ["a", "b", "c"]) {
     const member = {
       hello: () => ({ ...ExternalWorkerHello.decode(new Uint8Array()), name }),
-      mayMove: () => true,
       onWelcome: () => attached.add(name),
       onDisconnected: () => attached.delete(name),
       onStreamFailed: () => undefined,
-      onReset: () => undefined,
     };
     group.add(member);
     onTestFinished(() => group.remove(member));
   }
-  const layout = () => Array.from(streams.values(), (names) => names.toSorted().join("")).sort();
 
-  await waitFor("all workers are attached", () => attached.size === 3 && streams.size === 3);
-  expect(layout()).toEqual(["a", "b", "c"]);
+  await waitFor("all workers are attached", () => attached.size === 3);
 
-  shared = true;
-  for (const stream of streams.keys()) welcome(stream, 1);
-  await waitFor("they share one stream", () => layout().join() === "abc" && attached.size === 3);
+  expect(streams.at(-1)).toEqual(["a", "b", "c"]);
 });
+
+test("a worker rejects a mesh below the minimum version, unless it is only starting", async () => {
+  let queries = 0;
+  const starting = await startNode(() => ((queries += 1) > 3 ? MINIMUM_VERSION : 1));
+  const old = await startNode(() => MINIMUM_VERSION - 1);
+
+  await Promise.all([
+    startWorker(starting.address),
+    expect(startWorker(old.address)).rejects.toThrow("upgrade and start every node"),
+  ]);
+}, 30_000);

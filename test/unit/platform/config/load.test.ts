@@ -196,12 +196,12 @@ describe("the default data directory", () => {
     expect(loadFrom(INSTALLED_PACKAGE)).toEqual({ directory: ".taskmesh", warnings: [] });
   });
 
-  test("stays in the package if the only mesh is there, with a warning that shows how to move it", () => {
+  test("stays in the package if the only mesh is there, with a warning", () => {
     writeConfig("", `${INSTALLED_PACKAGE}/.taskmesh/nodes/n1/log`);
 
     expect(loadFrom(INSTALLED_PACKAGE)).toEqual({
       directory: `${INSTALLED_PACKAGE}/.taskmesh`,
-      warnings: [expect.stringContaining("&& mv ")],
+      warnings: [expect.stringContaining("move it")],
     });
     expect(loadFrom(INSTALLED_PACKAGE, { env: { TASKMESH_DATA: "own" } })).toEqual({
       directory: "own",
@@ -209,13 +209,13 @@ describe("the default data directory", () => {
     });
   });
 
-  test("is the working directory's if both hold a mesh, with a warning about the other", () => {
+  test("is the working directory's if both hold a mesh", () => {
     writeConfig("", `${INSTALLED_PACKAGE}/.taskmesh/nodes/n1/log`);
     writeConfig("", ".taskmesh/nodes/n1/log");
 
     expect(loadFrom(INSTALLED_PACKAGE)).toEqual({
       directory: ".taskmesh",
-      warnings: [expect.stringContaining("also holds a mesh")],
+      warnings: [],
     });
   });
 

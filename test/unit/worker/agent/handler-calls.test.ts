@@ -161,18 +161,19 @@ describe("a child", () => {
 
 test("results are in the order of the after option, are limited to 64 MiB and mark removed tasks as gone", async () => {
   const result = JSON.stringify("x".repeat(16_000_000));
-  const stored = new Map(["a", "b", "c", "d", "e"].map((id) => [id, { ...NO_TASK, id, result }]));
+  const after = ["a", "gone", "b", "c", "d", "e"];
   const minIndexes: number[] = [];
   const calls = new HandlerCalls({
     ...NO_ACCESS,
-    get: ({ id, minIndex }) => {
+    listResults: ({ cursor, minIndex }) => {
       minIndexes.push(minIndex);
-      const task = stored.get(id);
-      if (task === undefined) return Promise.reject(new QueueError("not_found", "no such task"));
-      return Promise.resolve({ ...task, status: TaskStatus.COMPLETED });
+      const id = cursor || "a";
+      const outcome = id === "gone" ? {} : { status: TaskStatus.COMPLETED, result };
+      const nextCursor = after[after.indexOf(id) + 1] ?? "";
+      return Promise.resolve({ results: [{ ...NO_TASK, id, ...outcome }], nextCursor });
     },
   });
-  const task = assignmentOf("p", { fence: 8, after: ["a", "gone", "b", "c", "d", "e"] });
+  const task = assignmentOf("p", { fence: 8, after });
 
   const response = await calls.handle(task, { kind: "results" }, liveSignal());
 

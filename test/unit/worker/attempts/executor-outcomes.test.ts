@@ -97,9 +97,9 @@ describe("Executor: outcomes", () => {
       },
       "circular",
     ],
-    ["over the size limit", () => "x".repeat(200), "202 bytes"],
+    ["over the size limit", () => "é".repeat(2 ** 23), "16777218 bytes"],
   ])("fails without a retry if the result is %s", async (_name, handler, text) => {
-    const { executor, reports } = harnessWith({ h: handler }, { maxResultBytes: () => 100 });
+    const { executor, reports } = harnessWith({ h: handler });
     executor.run(assignmentOf("h"));
     await vi.waitFor(() => {
       expect(reports[0]?.outcome).toMatchObject({

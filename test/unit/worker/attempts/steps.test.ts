@@ -58,15 +58,6 @@ describe("a suspension", () => {
     expect(task.steps.filter(({ name }) => !name.startsWith("taskmesh:"))).toEqual([]);
   });
 
-  test("is not sent to an older mesh", async () => {
-    const task = new ScriptedTask();
-    task.errorCode = "not_upgraded";
-
-    expect(await task.run((_, ctx) => ctx.snooze(7))).toMatchObject({
-      failure: { retryAfterMs: 7 },
-    });
-  });
-
   test.each<[string, TaskHandler]>([
     ["sleep", (_, ctx) => ctx.sleep("nap", 1)],
     ["snooze", (_, ctx) => ctx.snooze(1)],
