@@ -1,7 +1,4 @@
 // The `taskmesh/client` entry point.
-import type { Credentials } from "./credentials.js";
-import type { MeshAddress } from "./mesh-location.js";
-import type { FinishedAttempt } from "./task-changes.js";
 import { shareErrorIdentity } from "../../contract/error-identity.js";
 import {
   RefusedError,
@@ -70,10 +67,3 @@ export type { FinishedAttempt, TaskChange, TaskChanges, WatchFilter } from "./ta
 export type { TaskFilter } from "./task-filter.js";
 export type { TaskHandle } from "./task-handle.js";
 export * from "../../contract/task-types/index.js";
-
-/** @deprecated Use `Credentials`. */
-export type Proofs = Credentials;
-/** @deprecated Use `MeshAddress`. */
-export type MeshPlace = MeshAddress;
-/** @deprecated Use `FinishedAttempt`. */
-export type EndedAttempt = FinishedAttempt;

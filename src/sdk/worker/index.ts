@@ -1,8 +1,4 @@
 // The `taskmesh/worker` entry point.
-import type { Credentials } from "../client/credentials.js";
-import type { MeshAddress } from "../client/mesh-location.js";
-import type { RegistryAddress } from "../client/registry-lookup.js";
-import type { LogLine } from "./messages.js";
 
 export { createWorker, type Worker } from "./create-worker.js";
 export {
@@ -47,12 +43,3 @@ export { ReplayDivergedError } from "../../worker/attempts/replay/calls.js";
 export { type ErrorClass, registerErrors } from "../../worker/attempts/steps/step-errors.js";
 export type { HandlerFields } from "../../contract/resources/submission.js";
 export * from "../../contract/task-types/index.js";
-
-/** @deprecated Use `Credentials`. */
-export type Proofs = Credentials;
-/** @deprecated Use `MeshAddress`. */
-export type MeshPlace = MeshAddress;
-/** @deprecated Use `RegistryAddress`. */
-export type RegistryPlace = RegistryAddress;
-/** @deprecated Use `LogLine`. */
-export type SaidLine = LogLine;

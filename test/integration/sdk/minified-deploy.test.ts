@@ -11,12 +11,12 @@ import { packageRoot } from "../../support/built-cli.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const DEPLOYS = [
-  { classes: "CardDeclined", minify: false, external: [/^taskmesh/] },
-  { classes: "{ CardDeclined }", minify: true, external: [/^@opentelemetry/] },
-  { classes: "{ CardDeclined }", minify: true, external: [/^taskmesh/] },
+  { minify: false, external: [/^taskmesh/] },
+  { minify: true, external: [/^@opentelemetry/] },
+  { minify: true, external: [/^taskmesh/] },
 ];
 
-const program = (classes: string): string => `
+const PROGRAM = `
 import * as sdk from "taskmesh/worker";
 
 class CardDeclined extends Error {
@@ -25,7 +25,7 @@ class CardDeclined extends Error {
     this.name = new.target.name;
   }
 }
-sdk.registerErrors(${classes});
+sdk.registerErrors({ CardDeclined });
 
 const order = sdk.workflow(async (_, ctx) => {
   const caught = [];
@@ -57,11 +57,11 @@ test("a waiting task keeps the classes of its errors through minified deploys", 
   mkdirSync(path.join(folder, "node_modules"));
   symlinkSync(packageRoot, path.join(folder, "node_modules/taskmesh"));
   const [input, file] = [path.join(folder, "main.mjs"), path.join(folder, "bundle.mjs")];
+  writeFileSync(input, PROGRAM);
   const client = await mesh.connect({ timeoutMs: 60_000 });
   const { id } = await client.submit("order", null, { maxAttempts: 1 });
 
-  for (const [round, { classes, minify, external }] of DEPLOYS.entries()) {
-    writeFileSync(input, program(classes));
+  for (const [round, { minify, external }] of DEPLOYS.entries()) {
     const output = { file, minify, codeSplitting: false };
     await build({ input, external, platform: "node", logLevel: "silent", output });
     expect(/class CardDeclined|CardDeclined ?= ?class/.test(readFileSync(file, "utf8"))).toBe(

@@ -905,7 +905,7 @@ describe("step options", () => {
 test("a replayed error keeps a registered class", async () => {
   class Declined extends Error {}
   class Expired extends Declined {}
-  registerErrors(Declined);
+  registerErrors({ Declined });
   const task = new SimulatedTask(async (ctx) => {
     const error = await ctx
       .step(

@@ -1,5 +1,4 @@
 // Names the classes of a step's error, so that another build of the program can find them again.
-import { warnAboutMinifiedError } from "../../../contract/task-types/warnings.js";
 import {
   ChildFailedError,
   NonRetryableError,
@@ -40,23 +39,15 @@ const UNNAMED = "?";
  * prototype and the stored properties, and does not call the constructor.
  *
  * Write `registerErrors({ CardDeclined })`. The key is stored, and replaces a `name` of the class that a bundler
- * has changed. After renaming a class, add its old name as a further key. A class that is passed without a key is
- * matched by its runtime name, which does not survive minification.
+ * has changed. After renaming a class, add its old name as a further key.
  *
- * @throws TypeError for anything but a named subclass of `Error`
+ * @throws TypeError for anything but an object of subclasses of `Error`
  */
-export function registerErrors(
-  ...errorClasses: readonly (ErrorClass | Readonly<Record<string, ErrorClass>>)[]
-): void {
-  for (const given of errorClasses) {
-    if (typeof given === "function") {
-      register(given.name, given);
-      if (MINIFIED_NAME.test(given.name)) warnAboutMinifiedError(given.name);
-    } else if (!/Object|Module/.test(Object.prototype.toString.call(given))) {
-      throw invalidClassError();
-    } else {
-      for (const [name, errorClass] of Object.entries(given)) register(name, errorClass);
-    }
+export function registerErrors(...groups: readonly Readonly<Record<string, ErrorClass>>[]): void {
+  for (const group of groups) {
+    if (!/Object|Module/.test(Object.prototype.toString.call(group)))
+      throw invalidClassError(group);
+    for (const [name, errorClass] of Object.entries(group)) register(name, errorClass);
   }
 }
 
@@ -64,14 +55,17 @@ function register(name: string, errorClass: ErrorClass): void {
   const isClass = typeof errorClass === "function" && errorClass.prototype !== undefined;
   if (!isClass || name === "" || name === UNNAMED || name.includes(",")) throw invalidClassError();
   registeredClasses.set(name, errorClass);
-  // `new.target.name` and older copies of the SDK read the runtime name. A library may depend on one that it chose.
+  // `new.target.name` reads the runtime name. A library may depend on one that it chose.
   if (mayBeRenamed(errorClass.name, name))
     Reflect.defineProperty(errorClass, "name", { value: name });
 }
 
-function invalidClassError(): TypeError {
+/** A class without a key would be matched by its runtime name, which a minifier changes in each build. */
+function invalidClassError(given?: unknown): TypeError {
+  const name =
+    typeof given === "function" && !MINIFIED_NAME.test(given.name) ? given.name : "CardDeclined";
   return new TypeError(
-    "registerErrors takes named error classes, such as registerErrors({ CardDeclined })",
+    `registerErrors takes an object of error classes: write registerErrors({ ${name} })`,
   );
 }
 

@@ -1,4 +1,4 @@
-import { beforeEach, expect, test, vi } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 import { StepTimeoutError } from "../../../../src/worker/attempts/handler.js";
 import {
   LOST_CLASS,
@@ -18,7 +18,7 @@ const restore = (classes: string, name = "Error") =>
 beforeEach(() => registry.clear());
 
 test.each(["e", "", "_Declined", "Declined2", "Declined$1"])(
-  "a class that a bundler has named %j gets its literal name, also for an older SDK",
+  "a class that a bundler has named %j gets its literal name",
   (runtimeName) => {
     const Declined = classNamed(runtimeName);
     registerErrors({ Declined });
@@ -41,11 +41,8 @@ test("keys tell apart the classes of two libraries, which keep their own names",
 });
 
 test("an unregistered subclass is not taken for another class with its minified name", () => {
-  const warn = vi.spyOn(process, "emitWarning").mockReturnValue();
   const [Declined, Other] = [classNamed("e"), classNamed("t")];
-  registerErrors({ Declined }, Other);
-  expect(warn.mock.lastCall?.[0]).toContain("looks minified");
-  warn.mockRestore();
+  registerErrors({ Declined, Other });
 
   for (const name of ["e", "t"]) {
     const thrown = Object.assign(new (classNamed(name, Declined))(), { name: "Declined" });
@@ -65,6 +62,12 @@ test("an error that was stored under a minified name is restored by its own name
   expect(restore("Xe,Error", "StepTimeoutError").error).toBeInstanceOf(StepTimeoutError);
   expect(restore("t,e,Error", "Declined").loss()).toBe(LOST_CLASS);
   expect(restore("n,Error", "n").loss()).toBe(LOST_CLASS);
+});
+
+test("a class without a key is rejected with the rewrite", () => {
+  expect(() => registerErrors(classNamed("SoldOut") as never)).toThrow(
+    "write registerErrors({ SoldOut })",
+  );
 });
 
 test.for([
