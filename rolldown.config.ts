@@ -28,7 +28,7 @@ const EXTERNAL = [
   // Spans nest correctly only if taskmesh and the application share one instance of this module.
   /^@opentelemetry\/api/,
   // These start threads from their own files, or contain native or WebAssembly code.
-  ...["@swc/wasm-typescript", "fs-native-extensions", "pino", "pino-pretty"],
+  ...["@node-rs/crc32", "@swc/wasm-typescript", "fs-native-extensions", "pino", "pino-pretty"],
   // Optional: only `taskmesh outbox` loads it.
   "pg",
 ];

@@ -3,7 +3,7 @@
 import { open, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { crc32c } from "../src/raft/storage/crc32c.js";
+import { crc32c } from "@node-rs/crc32";
 import {
   type Entry,
   logIndex,

@@ -1,6 +1,7 @@
 // Creates a single-server cluster from one server's disk after the others are permanently lost. This is outside
 // the Raft protocol. The caller must ensure that the old cluster stays down, and entries committed without this
 // server are lost.
+import { crc32c } from "@node-rs/crc32";
 import {
   emptyMembership,
   encodeMembership,
@@ -16,7 +17,6 @@ import {
 } from "./core/index.js";
 import { MembershipLog } from "./core/membership-log.js";
 import { RaftLog } from "./core/raft-log.js";
-import { crc32c } from "./storage/crc32c.js";
 import type { RaftStorage, StorageIdentity } from "./storage/index.js";
 
 /** A summary of one server's persistent Raft state. */

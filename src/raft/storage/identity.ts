@@ -1,13 +1,13 @@
 // Reads and writes the identity file, which records the directory's server and the cluster's bootstrap
 // configuration. The file is one line of JSON and one line with its checksum.
 import path from "node:path";
+import { crc32c } from "@node-rs/crc32";
 import {
   decodeMembership,
   encodeMembership,
   InvariantViolation,
   type Membership,
 } from "../core/index.js";
-import { crc32c } from "./crc32c.js";
 import { errorCode, LogCorrupt } from "./errors.js";
 import { type FileSystem, nodeFileSystem, readEntireFile, writeEntireFile } from "./file-system.js";
 

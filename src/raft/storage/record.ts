@@ -10,9 +10,9 @@
 //
 // An entry's body is its index (u64), term (u64) and data. A hard state's body is the term (u64), the commit
 // index (u64), whether there is a vote (u8) and the vote (UTF-8).
+import { crc32c } from "@node-rs/crc32";
 import type { Entry, EntryKind, HardState } from "../core/index.js";
 import { logIndex, nodeId, term } from "../core/index.js";
-import { crc32c } from "./crc32c.js";
 
 const RECORD_HEADER_BYTES = 16;
 const ENTRY_HEADER_BYTES = 16;
@@ -118,7 +118,7 @@ function putRecordHeader(
   into.writeUInt8(kind, offset + KIND_OFFSET);
   into.writeUInt8(isBatchEnd ? FLAG_BATCH_END : 0, offset + FLAGS_OFFSET);
   into.writeUInt16LE(MARKER, offset + MARKER_OFFSET);
-  into.writeUInt32LE(crc32c(into, 0, offset + LENGTH_OFFSET, end), offset);
+  into.writeUInt32LE(crc32c(into.subarray(offset + LENGTH_OFFSET, end)), offset);
 }
 
 /** Reads the record at `offset`. Undefined if it is incomplete or invalid. */
@@ -133,7 +133,7 @@ export function readRecord(bytes: Buffer, offset: number): RecordHeader | undefi
   if (!isHardState && !ENTRY_KINDS.has(kind)) return undefined;
   if (end - bodyOffset < (isHardState ? HARD_STATE_HEADER_BYTES : ENTRY_HEADER_BYTES))
     return undefined;
-  if (crc32c(bytes, 0, offset + LENGTH_OFFSET, end) !== bytes.readUInt32LE(offset))
+  if (crc32c(bytes.subarray(offset + LENGTH_OFFSET, end)) !== bytes.readUInt32LE(offset))
     return undefined;
   const isBatchEnd = (bytes.readUInt8(offset + FLAGS_OFFSET) & FLAG_BATCH_END) !== 0;
   return { offset, end, batch: bytes.readUInt32LE(offset + BATCH_OFFSET), isHardState, isBatchEnd };

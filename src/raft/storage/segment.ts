@@ -1,6 +1,6 @@
 // Log segment files: their names, their headers and the scan of their records.
 import path from "node:path";
-import { crc32c } from "./crc32c.js";
+import { crc32c } from "@node-rs/crc32";
 import type { OpenFile } from "./file-system.js";
 import { putUint64, readRecord, readUint64, type RecordHeader } from "./record.js";
 
@@ -51,7 +51,7 @@ export function putSegmentHeader(into: Buffer, header: SegmentHeader): void {
   putUint64(into, SEQUENCE_OFFSET, header.sequence);
   putUint64(into, FIRST_INDEX_OFFSET, header.firstIndex);
   putUint64(into, TERM_BEFORE_OFFSET, header.termBefore);
-  into.writeUInt32LE(crc32c(into, 0, 0, CRC_OFFSET), CRC_OFFSET);
+  into.writeUInt32LE(crc32c(into.subarray(0, CRC_OFFSET)), CRC_OFFSET);
 }
 
 /** A "broken" header may be a torn write. A "foreign" header is intact but has an unsupported format. */
@@ -63,7 +63,7 @@ export function readSegmentHeader(bytes: Buffer): HeaderReadResult {
   if (bytes.byteLength < SEGMENT_HEADER_BYTES) {
     return { kind: "broken", reason: "the header is truncated" };
   }
-  if (crc32c(bytes, 0, 0, CRC_OFFSET) !== bytes.readUInt32LE(CRC_OFFSET)) {
+  if (crc32c(bytes.subarray(0, CRC_OFFSET)) !== bytes.readUInt32LE(CRC_OFFSET)) {
     return { kind: "broken", reason: "the header does not match its checksum" };
   }
   if (!bytes.subarray(0, MAGIC.byteLength).equals(MAGIC)) {

@@ -2,6 +2,7 @@
 // its CRC-32C and a magic number. The content comes first so that chunk offsets equal file offsets, and so that
 // its size and checksum need not be known in advance.
 import path from "node:path";
+import { crc32c } from "@node-rs/crc32";
 import {
   decodeMembership,
   encodeMembership,
@@ -11,7 +12,6 @@ import {
   term,
 } from "../core/index.js";
 import { isValidCounter } from "../core/message-validation.js";
-import { crc32c } from "./crc32c.js";
 import { LogCorrupt } from "./errors.js";
 import type { FileSystem, OpenFile } from "./file-system.js";
 
@@ -133,7 +133,7 @@ async function checksumOf(file: OpenFile, sizeBytes: number): Promise<number> {
       offset,
     );
     if (bytesRead === 0) break;
-    checksum = crc32c(buffer, checksum, 0, bytesRead);
+    checksum = crc32c(buffer.subarray(0, bytesRead), checksum);
     offset += bytesRead;
   }
   return checksum;

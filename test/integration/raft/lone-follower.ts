@@ -3,6 +3,7 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
+import { crc32c } from "@node-rs/crc32";
 import { onTestFinished, vi } from "vitest";
 import {
   type Entry,
@@ -16,7 +17,6 @@ import {
   type SnapshotMeta,
   term,
 } from "../../../src/raft/index.js";
-import { crc32c } from "../../../src/raft/storage/crc32c.js";
 import { MEMBERSHIP } from "./in-memory-cluster.js";
 import { Journal } from "../../support/raft/journal-machine.js";
 

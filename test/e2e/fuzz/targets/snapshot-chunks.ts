@@ -3,6 +3,7 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
+import { crc32c } from "@node-rs/crc32";
 import {
   validateMessage,
   logIndex,
@@ -11,7 +12,6 @@ import {
   term,
 } from "../../../../src/raft/index.js";
 import type { Write } from "../../../../src/raft/core/index.js";
-import { crc32c } from "../../../../src/raft/storage/crc32c.js";
 import { nodeFileSystem } from "../../../../src/raft/storage/file-system.js";
 import { SnapshotStore } from "../../../../src/raft/storage/snapshot-store.js";
 import type { Prng } from "../../../simulation/raft/prng.js";

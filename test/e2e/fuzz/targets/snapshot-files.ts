@@ -1,12 +1,12 @@
 // Fuzzes snapshot files, sometimes with valid checksums. Each must be rejected as corrupt or match what was
 // written. No size field may cause a read larger than one buffer.
+import { crc32c } from "@node-rs/crc32";
 import {
   encodeMembership,
   emptyMembership,
   logIndex,
   term,
 } from "../../../../src/raft/core/index.js";
-import { crc32c } from "../../../../src/raft/storage/crc32c.js";
 import { LogCorrupt } from "../../../../src/raft/storage/errors.js";
 import { nodeFileSystem, type OpenFile } from "../../../../src/raft/storage/file-system.js";
 import { openSnapshot, READ_BYTES } from "../../../../src/raft/storage/snapshot-file.js";

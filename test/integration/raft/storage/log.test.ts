@@ -1,12 +1,10 @@
 // Tests that the log on disk reads back correctly after any sequence of appends and truncations.
-import { execFileSync } from "node:child_process";
 import { readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { transformSync } from "@swc/wasm-typescript";
+import { crc32c } from "@node-rs/crc32";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { type Entry, logIndex, openRaftStorage } from "../../../../src/raft/index.js";
-import { crc32c } from "../../../../src/raft/storage/crc32c.js";
 import {
   allEntries,
   chunksOf,
@@ -26,26 +24,10 @@ import {
 
 test("CRC-32C matches RFC 3720, whether computed at once or incrementally", () => {
   const bytes = Buffer.from("123456789, and some more to cross the eight");
-  expect(crc32c(bytes, 0, 0, 9)).toBe(0xe3069283);
+  expect(crc32c(bytes.subarray(0, 9))).toBe(0xe3069283);
+  expect(crc32c(new Uint8Array(), 7)).toBe(7);
   expect(crc32c(new Uint8Array(32))).toBe(0x8a9136aa);
   expect(crc32c(bytes.subarray(11), crc32c(bytes.subarray(0, 11)))).toBe(crc32c(bytes));
-});
-
-test("the native CRC-32C of long inputs equals the JavaScript one of short pieces", () => {
-  const bytes = Buffer.from(Array.from({ length: 50_003 }, (_, at) => at % 251));
-  let expected = 0xdead_beef;
-  for (let at = 3; at < bytes.length; at += 100) expected = crc32c(bytes, expected, at, at + 100);
-  expect(crc32c(bytes, 0xdead_beef, 3)).toBe(expected);
-});
-
-test("CRC-32C falls back to JavaScript if the addon cannot be loaded", async () => {
-  const source = await readFile(
-    new URL("../../../../src/raft/storage/crc32c.ts", import.meta.url),
-    "utf8",
-  );
-  const program = `${transformSync(source).code}; console.log(String(crc32c(new Uint8Array(5000))));`;
-  const args = ["--no-addons", "--input-type=module", "--eval", program];
-  expect(Number(execFileSync(process.execPath, args))).toBe(crc32c(new Uint8Array(5_000)));
 });
 
 test("a new folder has no identity and can be initialized only once", async () => {

@@ -3,6 +3,7 @@
 import { cp, mkdtemp, readdir, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
+import { crc32c } from "@node-rs/crc32";
 import { onTestFinished } from "vitest";
 import type { RaftStorage } from "../../../../src/raft/index.js";
 import {
@@ -18,7 +19,6 @@ import {
   term,
 } from "../../../../src/raft/index.js";
 import type { Write } from "../../../../src/raft/core/index.js";
-import { crc32c } from "../../../../src/raft/storage/crc32c.js";
 import { nodeFileSystem, type OpenFile } from "../../../../src/raft/storage/index.js";
 
 export const MEMBERSHIP: Membership = {
