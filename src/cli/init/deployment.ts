@@ -5,7 +5,6 @@ import {
   existsSync,
   mkdirSync,
   readdirSync,
-  readFileSync,
   renameSync,
   rmSync,
   writeFileSync,
@@ -27,6 +26,7 @@ import {
   type MachineFolder,
   OWNER_ONLY,
   ownSettings,
+  readText,
   sharedConfig,
   TOKENS_FILE,
   updateSecretFile,
@@ -88,7 +88,7 @@ export async function writeDeployment(request: DeploymentRequest): Promise<Deplo
   const shared =
     model === undefined
       ? sharedConfig(mesh, hosts.length, request.redisUrl)
-      : readFileSync(path.join(model.folder, CONFIG_FILE), "utf8");
+      : readText(path.join(model.folder, CONFIG_FILE));
 
   const machines: Deployment["machines"][number][] = [];
   for (const host of hosts) {
@@ -244,5 +244,5 @@ function configIn(folder: string): Config {
 
 function updateConfig(folder: string, settings: Readonly<Record<string, unknown>>): void {
   const file = path.join(folder, CONFIG_FILE);
-  updateSecretFile(file, withSettings(readFileSync(file, "utf8"), settings));
+  updateSecretFile(file, withSettings(readText(file), settings));
 }

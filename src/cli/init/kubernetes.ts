@@ -1,6 +1,6 @@
 // The directory that `taskmesh init --kubernetes` maintains. It has the folders of the administrator and the
 // applications, and values for the Helm chart in place of the machines' folders.
-import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { z } from "zod";
 import { CONNECTION_STRING_VARIABLE } from "../../contract/input/connection-string.js";
@@ -21,6 +21,7 @@ import {
   OWNER_ONLY,
   productionSettings,
   TOKENS_FILE,
+  readText,
   updateSecretFile,
   withSettings,
 } from "./machine-config.js";
@@ -105,7 +106,7 @@ export async function writeRelease(request: ReleaseRequest): Promise<Release> {
   updateJson(files.secretsFile, {
     "secrets.files": { ...oldFiles, ...podFiles(admin) },
     "secrets.connection": hasToken
-      ? { [CONNECTION_STRING_VARIABLE]: read(connectionFile).trim() }
+      ? { [CONNECTION_STRING_VARIABLE]: readText(connectionFile).trim() }
       : {},
     "secrets.monitoring": monitoring,
   });
@@ -231,30 +232,28 @@ function podFiles(admin: string): Record<string, string> {
   const certs = path.join(admin, CERTS_FOLDER);
   const names = readdirSync(certs).filter((file) => POD_CERTIFICATE.test(file));
   const files = [...names.map((name) => path.join(certs, name)), path.join(admin, TOKENS_FILE)];
-  return Object.fromEntries(files.map((file) => [path.basename(file), read(file)]));
+  return Object.fromEntries(files.map((file) => [path.basename(file), readText(file)]));
 }
 
 /** Empty if the token is no longer valid. */
 function monitoringFiles(admin: string): Record<string, string> {
   const tokenFile = path.join(admin, `${MONITOR}.token`);
-  const token = existsSync(tokenFile) ? read(tokenFile).trim() : undefined;
+  const token = existsSync(tokenFile) ? readText(tokenFile).trim() : undefined;
   const accepted = readTokenFile(path.join(admin, TOKENS_FILE));
   if (token === undefined || newestValid([token], accepted) === undefined) return {};
   const certificate = path.join(admin, CERTS_FOLDER, `client-${MONITOR}`);
   return {
-    "ca.crt": read(path.join(admin, CERTS_FOLDER, "ca.crt")),
-    "tls.crt": read(`${certificate}.crt`),
-    "tls.key": read(`${certificate}.key`),
+    "ca.crt": readText(path.join(admin, CERTS_FOLDER, "ca.crt")),
+    "tls.crt": readText(`${certificate}.crt`),
+    "tls.key": readText(`${certificate}.key`),
     token,
   };
 }
 
-const read = (file: string): string => readFileSync(file, "utf8");
-
 function readJson<T>(file: string, schema: z.ZodType<T>): T {
-  return parseFile(file, read(file), schema);
+  return parseFile(file, readText(file), schema);
 }
 
 function updateJson(file: string, settings: Readonly<Record<string, unknown>>): void {
-  updateSecretFile(file, withSettings(read(file), settings));
+  updateSecretFile(file, withSettings(readText(file), settings));
 }

@@ -101,13 +101,18 @@ export function groupSettings(
   return { "nodes.count": hosts.length, ...(hasOwnRedis && { "redis.sentinels": sentinels }) };
 }
 
+/** Reads a file that an operator may have edited. */
+export function readText(file: string): string {
+  return new TextDecoder().decode(readFileSync(file));
+}
+
 /** Changes settings in the text of a config file, and keeps the rest as it is. */
 export function withSettings(text: string, settings: Settings): string {
   const formattingOptions = { insertSpaces: true, tabSize: 2 };
   return Object.entries(settings).reduce(
     (result, [name, value]) =>
       applyEdits(result, modify(result, name.split("."), value, { formattingOptions })),
-    text.replace(/^\uFEFF/, ""),
+    text,
   );
 }
 

@@ -35,9 +35,8 @@ interface Container {
   readonly keys: Set<string>;
 }
 
-/** Parses strict JSON with an optional byte order mark. Throws JsonSyntaxError at the first error. */
-export function parseJson(source: string): JsonSource {
-  const text = source.replace(/^\uFEFF/, "");
+/** Parses strict JSON. Throws JsonSyntaxError at the first error. */
+export function parseJson(text: string): JsonSource {
   const positions = new Map<string, Position>();
   const openContainers: Container[] = [];
   /** What the grammar allows next. The parser reports any unknown token only as "InvalidSymbol". */

@@ -68,7 +68,7 @@ describe("parseJson", () => {
     ["[1,]", "1:4 expected a value, found ]"],
     ["[1}", '1:3 expected "]" or a comma, found }'],
     ["[1.]", "1:2 incomplete number"],
-    ["\uFEFF{\r\n// note\r\n}", "2:1 JSON does not allow comments"],
+    ["{\r\n// note\r\n}", "2:1 JSON does not allow comments"],
     ["", "1:1 unexpected end of input"],
     ['{"a": "\\ud800"}', "1:7 the string contains an unpaired surrogate: send well-formed Unicode"],
     ["[".repeat(40), "1:34 nested deeper than 32"],
