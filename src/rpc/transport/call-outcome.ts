@@ -74,8 +74,6 @@ export const BODY_TOO_LARGE = "body_too_large";
 export const PROXY_LIMIT_HINT =
   "raise the proxy's limit on the size or duration of a request (in nginx, client_max_body_size)";
 
-export const TLS_HINT = "if the mesh uses TLS, set the tls option";
-
 /** Describes why a call failed, for logs and operators. Prefers the node's own message. */
 export function reasonOf(error: unknown): string {
   if (!isServiceError(error)) return error instanceof Error ? error.message : String(error);

@@ -102,26 +102,20 @@ async function connectToNode(
   secureConnector: SecureConnector,
   options: ChannelOptions,
 ): Promise<Transport> {
-  /** The attempts that are closed after this need no explanation, which would take another connection. */
-  let isFinished = false;
   const handshake = async (socket: Socket): Promise<Transport> => {
     const tunnelTarget: unknown = options["grpc.http_connect_target"];
     if (typeof tunnelTarget === "string")
       await openTunnel(socket, tunnelTarget, options["grpc.http_connect_creds"]);
-    const peer = { host: socket.remoteAddress ?? "", port: socket.remotePort ?? 0 };
     const secured = await secureConnector.connect(socket).catch((error: unknown) => {
       throw explainTlsFailure(error);
     });
-    const isDirect = tunnelTarget === undefined && !("path" in address);
     // A connector holds the session of one attempt.
     const connector = new Http2SubchannelConnector(target) as unknown as ConnectorInternals;
     const startMs = performance.now();
     const transport = await connector
       .createSession(secured, address, options)
-      .catch(async (error: unknown) => {
-        throw isDirect && !secured.secure && !isFinished
-          ? await explainPlaintextFailure(error, peer)
-          : error;
+      .catch((error: unknown) => {
+        throw secured.secure ? error : explainPlaintextFailure(error);
       });
     const internals = transport as unknown as TransportInternals;
     closeIfSilent(internals.session, secured.socket, performance.now() - startMs);
@@ -146,8 +140,6 @@ async function connectToNode(
   } catch (error) {
     if (!signal.aborted) recordAttempt(target.path, error);
     throw error;
-  } finally {
-    isFinished = true;
   }
 }
 

@@ -1,14 +1,12 @@
 // Explains a handshake that fails because the client and the node disagree about TLS. gRPC reports only that the
 // channel is down, so the explanations are kept here, by address.
-import { connect } from "node:tls";
-import type { HostPort } from "../../contract/input/host-port.js";
 import { TOKEN_WITHOUT_TLS, WRONG_IDENTITY } from "../../security/tls/error-codes.js";
 
 /** Above this, the oldest explanation is dropped. */
 const MAX_ADDRESSES = 64;
-const PROBE_TIMEOUT_MS = 2_000;
 
-const NEEDS_TLS = "the mesh needs TLS: use its connection string, or set the tls option";
+const MAY_NEED_TLS =
+  "the server closed the connection: if the mesh uses TLS, use its connection string or set the tls option";
 const LACKS_TLS =
   "the server does not use TLS: check the address, or connect without a CA and the tls option";
 const ALLOW_TOKEN =
@@ -20,7 +18,7 @@ const NOT_TLS = /^ERR_SSL_(WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG|RECORD_LA
 /** The errors of certificate verification. */
 const NOT_VERIFIED = /CERT|^UNABLE_TO_|^INVALID_(CA|PURPOSE)$/;
 
-/** A failure that retrying does not fix. The message has the remedy. */
+/** A failed handshake, whose message has the remedy. */
 export class TlsMismatch extends Error {
   override readonly name = "TlsMismatch";
 }
@@ -58,23 +56,7 @@ export function explainTlsFailure(error: unknown): unknown {
   return new TlsMismatch(message, { cause: error });
 }
 
-/**
- * Returns the error of a plaintext handshake as a mismatch, or else unchanged. A TLS server closes such a connection
- * without a response, as a proxy without a backend does, so only a TLS handshake can tell them apart.
- */
-export async function explainPlaintextFailure(error: unknown, server: HostPort): Promise<unknown> {
-  return (await speaksTls(server)) ? new TlsMismatch(NEEDS_TLS, { cause: error }) : error;
-}
-
-/** Sends no data, so the server need not be verified. */
-function speaksTls({ host, port }: HostPort): Promise<boolean> {
-  return new Promise((resolve) => {
-    const socket = connect({ host, port, rejectUnauthorized: false, ALPNProtocols: ["h2"] });
-    const finish = (result: boolean) => (): void => {
-      socket.destroy();
-      resolve(result);
-    };
-    socket.once("secureConnect", finish(true)).on("error", finish(false));
-    socket.setTimeout(PROBE_TIMEOUT_MS, finish(false)).unref();
-  });
+/** A TLS server closes a plaintext connection without a response, but so does a proxy without a backend. */
+export function explainPlaintextFailure(cause: unknown): TlsMismatch {
+  return new TlsMismatch(MAY_NEED_TLS, { cause });
 }

@@ -1,5 +1,4 @@
 // Finds a mesh from the address of any of its nodes.
-import { TLS_HINT } from "../../rpc/transport/call-outcome.js";
 import { type TlsMismatch, tlsMismatchAt } from "../../rpc/transport/tls-mismatch.js";
 import { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { type NodeDirectory, withHint } from "../../rpc/calls/peers.js";
@@ -26,6 +25,8 @@ export type ConnectOptions<Types extends TaskTypes = TaskTypes> = ConnectionOpti
   /** Timeout for calls that do not set their own, in milliseconds. Default: 10,000, plus any time for which the mesh waits for Redis. */
   readonly timeoutMs?: number | undefined;
 };
+
+const TLS_HINT = "if the mesh uses TLS, set the tls option";
 
 const RULES = {
   ...CONNECTION_RULES,

@@ -8,7 +8,7 @@ import {
   status,
 } from "@grpc/grpc-js";
 import { resolveAllInAdvance } from "../../../platform/network/host-addresses.js";
-import { reasonOf, TLS_HINT } from "../../../rpc/transport/call-outcome.js";
+import { reasonOf } from "../../../rpc/transport/call-outcome.js";
 import { NODE_CHANNEL_OPTIONS, PING_INTERVAL_MS } from "../../../rpc/transport/channel-options.js";
 import { PING_INTERVAL } from "../../../rpc/transport/node-connections.js";
 import type { ToWorker } from "../../../contract/worker-protocol.js";
@@ -483,14 +483,7 @@ export class NodeStream {
       this.#connect(connection.node);
       return;
     }
-    // A TLS listener accepts a plaintext connection and closes it without a response.
-    const mayNeedTls =
-      this.#options.channel?._isSecure() !== true &&
-      this.#advertisedNodes.length === 0 &&
-      problemOf(error) === undefined &&
-      !/ECONNREFUSED|HTTP status code|TLS/.test(error.details);
-    const reason = reasonOf(error).replace(/\.$/, "");
-    this.#failOver(connection, mayNeedTls ? `${reason}; ${TLS_HINT}` : reason, isReset);
+    this.#failOver(connection, reasonOf(error).replace(/\.$/, ""), isReset);
   }
 
   #failOver(connection: Connection, reason: string, isReset = false): void {

@@ -55,7 +55,12 @@ test.each([
   ["is another mesh's node", tlsOf(shop, NODE), { ca, mesh: "bank" }, "node n1 of mesh shop, not"],
   ["is not a node", tlsOf(shop, GATEWAY), { ca }, "gateway of mesh shop, not to a node"],
   ["has no TLS", ServerCredentials.createInsecure(), { ca }, "the server does not use TLS"],
-  ["needs TLS", tlsOf(shop, NODE), undefined, "the mesh needs TLS"],
+  [
+    "needs TLS",
+    tlsOf(shop, NODE),
+    undefined,
+    "the server closed the connection: if the mesh uses TLS",
+  ],
 ])("a server that %s gets no token", async (_name, credentials, tls, explanation) => {
   const { nodes, tokens } = await startServer(credentials);
   const options = { nodes, token: "secret", tls, timeoutMs: TIMEOUT_MS };
