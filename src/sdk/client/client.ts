@@ -1,9 +1,7 @@
-// The application client, which submits, awaits, finds and changes tasks.
-import { payload, type ValueOf } from "../../contract/resources/fields.js";
+// The application client's public methods. Each checks its arguments and makes a request, or delegates.
+import { type ValueOf } from "../../contract/resources/fields.js";
 import { STEP, STEP_FAILURE } from "../../contract/resources/step.js";
-import { POSITION_RULE, resolvePositions } from "../../contract/input/atomic-batch.js";
 import { PRIORITY_BY_WORD } from "../../contract/input/request-limits.js";
-import { differences } from "../../contract/resources/duplicates.js";
 import { TaskAction } from "../../gen/mesh/v1/task_selection.js";
 import type { BulkResult } from "../../contract/bulk-preview.js";
 import {
@@ -17,11 +15,8 @@ import {
   previewTasks,
   type TaskSelection,
 } from "./bulk-actions.js";
-import { GatheredBatch } from "../../rpc/calls/atomic-batch.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
-import { type Task as WireTask, TaskStatus as WireStatus } from "../../gen/mesh/v1/task.js";
-import type { SubmitTaskRequest, SubmitTaskResponse } from "../../gen/mesh/v1/task_service.js";
-import { checkValue } from "../../contract/task-types/standard-schema.js";
+import { TaskStatus as WireStatus } from "../../gen/mesh/v1/task.js";
 import type {
   DataOf,
   ResultOf,
@@ -29,31 +24,13 @@ import type {
   TaskTypes,
 } from "../../contract/task-types/index.js";
 import { selectsNothing } from "../../contract/input/bulk-actions.js";
-import { withDefaults } from "../../contract/task-types/define-tasks.js";
-import { waitForFinish, TaskHandle } from "./task-handle.js";
-import {
-  atomicItemError,
-  toClientError,
-  invalidField,
-  RefusedError,
-  TaskFailedError,
-  TaskmeshError,
-  UnavailableError,
-} from "../../rpc/calls/client-errors.js";
-import {
-  Delivery,
-  CALL_RULES,
-  type CallOptions,
-  type OpenCall,
-  type OpenCalls,
-} from "./open-calls.js";
-import { MAX_SUBMIT_BATCH, PAGE_ITEMS } from "./fixed-limits.js";
+import { TaskHandle } from "./task-handle.js";
+import { CALL_RULES, type CallOptions, type OpenCalls } from "./open-calls.js";
+import { PAGE_ITEMS } from "./fixed-limits.js";
 import {
   FLAG,
   validateOptions,
   KEY,
-  isArray,
-  isObject,
   requireString,
   type Rules,
   STRING,
@@ -62,51 +39,25 @@ import {
 import { itemsOf, requestSender, type SendRequest } from "./requests.js";
 import { Queues } from "./queues.js";
 import { Schedules } from "./schedules.js";
-import {
-  serializeTaskData,
-  jsonOf,
-  submissionOf,
-  SUBMIT_RULES,
-} from "../../rpc/calls/submission.js";
-import { needsRedis } from "../../rpc/calls/submission-lanes.js";
+import { jsonOf, SUBMIT_RULES } from "../../rpc/calls/submission.js";
 import { type Task, taskFrom } from "../../contract/task-types/task.js";
 import { TaskChanges, type WatchFilter } from "./task-changes.js";
-import { KeyOrder, type KeyTicket } from "./key-order.js";
 import { requireSelectors, selectionOf, type TaskFilter } from "./task-filter.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import type { ListTaskStepsResponse as StepPage } from "../../gen/mesh/v1/steps.js";
+import {
+  type AtomicSubmission,
+  type Submission,
+  type SubmissionOutcome,
+  submitMany,
+  type SubmitManyOptions,
+} from "./submit-many.js";
+import { TaskResults } from "./task-results.js";
+import { type ClientMiddleware, TaskSubmitter } from "./task-submitter.js";
+
+export type { Submission };
 
 type NameOf<Types extends TaskTypes> = keyof Types & string;
-
-const SUBMISSION_TIMEOUT_DETAIL = "the task may or may not have been accepted";
-
-/** One task in a `submitMany` call. */
-export type Submission<Types extends TaskTypes> = {
-  [Name in NameOf<Types>]: SubmitOptions & {
-    readonly type: Name;
-    readonly data: DataOf<Types[Name]>;
-  };
-}[NameOf<Types>];
-
-/** One task in an atomic `submitMany` call. */
-export type AtomicSubmission<Types extends TaskTypes> = {
-  [Name in NameOf<Types>]: Omit<SubmitOptions, "after"> & {
-    readonly type: Name;
-    readonly data: DataOf<Types[Name]>;
-    /** Ids of tasks, or positions of earlier tasks in this call, that must finish first. */
-    readonly after?: readonly (string | number)[] | undefined;
-  };
-}[NameOf<Types>];
-
-export interface SubmitManyOptions extends CallOptions {
-  /** Stores all of the tasks or none. */
-  readonly atomic?: boolean | undefined;
-}
-
-/** The outcome of one submission. Each is accepted or rejected independently. */
-export type SubmissionOutcome<Result = unknown> =
-  | { readonly handle: TaskHandle<Result>; readonly error?: undefined }
-  | { readonly handle?: undefined; readonly error: TaskmeshError };
 
 /** A step, sleep or event of a task. */
 export type Step = ValueOf<typeof STEP>;
@@ -148,22 +99,6 @@ const EDIT_RULES: Rules<TaskEdit> = {
   runAt: SUBMIT_RULES.runAt,
 };
 
-/** A submission before validation. `options` includes the defaults of its type. */
-export interface OutgoingTask {
-  readonly type: string;
-  readonly data: unknown;
-  readonly options: SubmitOptions;
-}
-
-/** Wraps each task of `submit` and `submitMany`. Pass a modified copy to `next` to change the task. */
-export type ClientMiddleware = (
-  task: OutgoingTask,
-  next: (task?: OutgoingTask) => Promise<TaskHandle>,
-) => Promise<TaskHandle>;
-
-/** Sends a task that has passed the middleware. */
-type Transmit = (task: OutgoingTask) => Promise<TaskHandle>;
-
 /** @internal */
 export interface Connection {
   readonly mesh: MeshClient;
@@ -182,9 +117,8 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   readonly #mesh: MeshClient;
   readonly #calls: OpenCalls;
   readonly #request: SendRequest;
-  readonly #keyOrder = new KeyOrder();
-  readonly #types: Types | undefined;
-  readonly #middleware: readonly ClientMiddleware[];
+  readonly #results: TaskResults;
+  readonly #submitter: TaskSubmitter;
   readonly #stop: () => void;
 
   /** @internal */
@@ -193,13 +127,15 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     types: Types | undefined,
     middleware: readonly ClientMiddleware[] = [],
   ) {
-    this.#middleware = middleware;
     this.#mesh = mesh;
     this.#calls = calls;
     this.#stop = stop;
-    this.#types = types;
+    this.#results = new TaskResults(mesh, calls, types);
+    this.#submitter = new TaskSubmitter({ mesh, calls, results: this.#results, types, middleware });
     this.#request = requestSender(mesh, calls);
-    this.schedules = new Schedules(this.#request, types, (...task) => this.#resultOf(...task));
+    this.schedules = new Schedules(this.#request, types, (...task) =>
+      this.#results.resultOf(...task),
+    );
     this.queues = new Queues(this.#request);
   }
 
@@ -211,25 +147,13 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    * @throws UnavailableError; after "timed_out" or "outcome_unknown" the task may have been
    *   accepted
    */
-  async submit<Name extends NameOf<Types>>(
+  submit<Name extends NameOf<Types>>(
     type: Name,
     data: DataOf<Types[Name]>,
     options: SubmitOptions = {},
     call: CallOptions = {},
   ): Promise<TaskHandle<ResultOf<Types[Name]>>> {
-    const ticket = this.#reserveKeyOrder(type, options);
-    let delivery: Delivery | undefined;
-    try {
-      return await this.#calls.run(
-        call,
-        (openCall) => this.#send(type, data, options, (delivery = new Delivery(openCall)), ticket),
-        SUBMISSION_TIMEOUT_DETAIL,
-      );
-    } catch (error) {
-      throw delivery?.unsentError(error) ?? error;
-    } finally {
-      ticket?.release();
-    }
+    return this.#submitter.submit(type, data, options, call);
   }
 
   /**
@@ -254,39 +178,17 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     tasks: readonly Submission<Types>[],
     options?: SubmitManyOptions,
   ): Promise<SubmissionOutcome[]>;
-  async submitMany(
+  submitMany(
     tasks: readonly AtomicSubmission<Types>[],
-    { atomic, ...call }: SubmitManyOptions = {},
+    options: SubmitManyOptions = {},
   ): Promise<SubmissionOutcome[]> {
-    if (!isArray(tasks)) throw invalidField("tasks", "must be an array");
-    validateOptions({ atomic: FLAG }, { atomic });
-    if (atomic !== true) return this.#submitEach(tasks as readonly Submission<Types>[], call);
-    return this.#calls.run(call, (openCall) => this.#submitAtomic(tasks, openCall));
-  }
-
-  async #submitEach(
-    tasks: readonly Submission<Types>[],
-    call: CallOptions,
-  ): Promise<SubmissionOutcome[]> {
-    const outcomes: SubmissionOutcome[] = [];
-    const failedKeys = new Set<string | undefined>();
-    for (let from = 0; from < tasks.length; from += MAX_SUBMIT_BATCH) {
-      const batch = tasks.slice(from, from + MAX_SUBMIT_BATCH);
-      const settled = await this.#submitBatch(batch, call, failedKeys);
-      for (const [index, task] of batch.entries()) {
-        if (!(settled[index]?.error instanceof UnavailableError) || !isObject(task)) continue;
-        failedKeys.add(this.#keyOf(task.type, task));
-      }
-      failedKeys.delete(undefined);
-      outcomes.push(...settled);
-    }
-    return outcomes;
+    return submitMany(this.#submitter, tasks, options);
   }
 
   /** Returns a handle for an existing task without contacting the mesh. */
   handle<Name extends NameOf<Types>>(type: Name, id: string): TaskHandle<ResultOf<Types[Name]>> {
     requireString("id", id);
-    return new TaskHandle(id, false, (call) => this.#resultOf(type, id, call));
+    return new TaskHandle(id, false, (call) => this.#results.resultOf(type, id, call));
   }
 
   /**
@@ -317,7 +219,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
    * @throws RefusedError "not_found"; UnavailableError "timed_out"
    */
   async wait(id: string, call: CallOptions = {}): Promise<Task> {
-    return taskFrom(await this.#waitForFinish(id, call));
+    return taskFrom(await this.#results.finished(id, call));
   }
 
   /**
@@ -494,223 +396,4 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     await this.#calls.close();
     this.#stop();
   }
-
-  #handleOf(request: SubmitTaskRequest, { task, created }: SubmitTaskResponse): TaskHandle {
-    const { type } = request;
-    const id = task?.id ?? "";
-    const result = (call: CallOptions): Promise<unknown> => this.#resultOf(type, id, call);
-    if (created || task === undefined) return new TaskHandle(id, created, result);
-    return new TaskHandle(id, false, result, differences(task, request));
-  }
-
-  #reserveKeyOrder(type: string, options: SubmitOptions): KeyTicket | undefined {
-    const mayReorder = this.#types !== undefined || this.#middleware.length > 0;
-    if (!mayReorder || !isObject(options)) return undefined;
-    const key = this.#keyOf(type, options) ?? options.debounce?.key;
-    return typeof key === "string" ? this.#keyOrder.reserve(key) : undefined;
-  }
-
-  #keyOf(type: string, options: SubmitOptions): string | undefined {
-    return options.concurrencyKey ?? this.#types?.[type]?.defaults?.concurrencyKey;
-  }
-
-  #send(
-    type: string,
-    data: unknown,
-    rawInput: SubmitOptions,
-    delivery: Delivery,
-    ticket: KeyTicket | undefined,
-  ): Promise<TaskHandle> {
-    return this.#throughMiddleware(type, data, rawInput, async (task) => {
-      const text = await serializeTaskData(task.data, this.#types?.[task.type]);
-      const request = this.#submissionOf(task, text);
-      if (ticket !== undefined) await ticket.ready;
-      const response = delivery.call.write((writer) =>
-        this.#mesh.submit(Object.assign(request, { writer }), delivery),
-      );
-      ticket?.release();
-      return this.#handleOf(request, await response);
-    });
-  }
-
-  #throughMiddleware(
-    type: string,
-    data: unknown,
-    rawInput: SubmitOptions,
-    transmit: Transmit,
-  ): Promise<TaskHandle> {
-    const task = { type, data, options: withDefaults(this.#types?.[type], rawInput) };
-    return this.#middleware.length === 0 ? transmit(task) : this.#intercept(0, task, transmit);
-  }
-
-  async #intercept(index: number, task: OutgoingTask, transmit: Transmit): Promise<TaskHandle> {
-    const middleware = this.#middleware[index];
-    if (middleware === undefined) {
-      return transmit(task).catch((error: unknown) => {
-        throw toClientError(error);
-      });
-    }
-    const handle = await middleware(task, (changed = task) =>
-      this.#intercept(index + 1, changed, transmit),
-    );
-    if (!isObject(handle)) throw invalidField("middleware", "must return the result of next()");
-    return handle;
-  }
-
-  #submissionOf({ type, options }: OutgoingTask, data: string): SubmitTaskRequest {
-    return submissionOf(type, data, options, this.#types);
-  }
-
-  /** The batch is sent once every task has passed the middleware. */
-  #submitAtomic(
-    tasks: readonly AtomicSubmission<Types>[],
-    openCall: OpenCall,
-  ): Promise<SubmissionOutcome[]> {
-    const ids = Array.from(tasks, () => this.#mesh.newId());
-    const batch = new GatheredBatch(tasks.length, (items) =>
-      openCall.write((writer) =>
-        this.#mesh.submitAtomic(
-          items.map((item, at) => (at === 0 ? { ...item, writer } : item)),
-          openCall.limits,
-        ),
-      ),
-    );
-    const reject = (position: number, thrown: unknown): never => {
-      if (!batch.isOpen(position)) throw thrown;
-      const error = atomicItemError(position, interceptedOutcome(thrown).error);
-      batch.fail(error);
-      throw error;
-    };
-    const submitOne = async (id: string, position: number): Promise<SubmissionOutcome> => {
-      const task = tasks[position];
-      if (task === undefined || !isObject(task))
-        throw invalidField("task", "must be an object with type and data");
-      const { type, data, after, ...rest } = task;
-      const resolved =
-        after && isArray(after) ? resolvePositions<string>(after, position, ids) : after;
-      if (resolved === undefined && after !== undefined) throw invalidField("after", POSITION_RULE);
-      const options = resolved === undefined ? rest : { ...rest, after: resolved };
-      let failure: { readonly error: unknown } | undefined;
-      const handle = await this.#throughMiddleware(type, data, options, async (one) => {
-        let request: SubmitTaskRequest;
-        try {
-          const text = await serializeTaskData(one.data, this.#types?.[one.type]);
-          request = { ...this.#submissionOf(one, text), id };
-        } catch (error) {
-          failure = { error };
-          throw error;
-        }
-        return this.#handleOf(request, await batch.add(position, request));
-      });
-      // Middleware may return a handle without submitting the task, but it cannot hide an invalid one.
-      if (failure !== undefined && batch.isOpen(position)) throw failure.error;
-      batch.skip(position);
-      return { handle };
-    };
-    return Promise.all(
-      ids.map((id, position) =>
-        submitOne(id, position).catch((error: unknown) => reject(position, error)),
-      ),
-    );
-  }
-
-  /** The tasks share one timer. Those acknowledged before it expires keep their handles. */
-  async #submitBatch(
-    tasks: readonly Submission<Types>[],
-    call: CallOptions,
-    failedKeys: ReadonlySet<string | undefined>,
-  ): Promise<SubmissionOutcome[]> {
-    const deliveries: Delivery[] = [];
-    const listNeedsRedis = tasks.some((task) => isObject(task) && needsRedis(task));
-    const settled = tasks.map((): SubmissionOutcome | undefined => undefined);
-    const tickets = tasks.map((task) =>
-      isObject(task) ? this.#reserveKeyOrder(task.type, task) : undefined,
-    );
-    const submitOne = async (
-      task: Submission<Types>,
-      index: number,
-      openCall: OpenCall,
-    ): Promise<SubmissionOutcome> => {
-      try {
-        if (!isObject(task)) throw invalidField("task", "must be an object with type and data");
-        const { type, data, ...options } = task;
-        if (failedKeys.has(this.#keyOf(type, options)))
-          return (settled[index] = skippedAfterKeyFailure());
-        const delivery = (deliveries[index] = new Delivery(openCall, listNeedsRedis));
-        const handle = await this.#send(type, data, options, delivery, tickets[index]);
-        return (settled[index] = { handle });
-      } catch (error) {
-        const isIntercepted = this.#middleware.length > 0 && !openCall.aborted;
-        return (settled[index] = isIntercepted ? interceptedOutcome(error) : failedOutcome(error));
-      } finally {
-        tickets[index]?.release();
-      }
-    };
-    try {
-      return await this.#calls.run(
-        call,
-        (openCall) => Promise.all(tasks.map((task, index) => submitOne(task, index, openCall))),
-        SUBMISSION_TIMEOUT_DETAIL,
-      );
-    } catch (error) {
-      for (const ticket of tickets) ticket?.release();
-      const failed = failedOutcome(error);
-      return settled.map((outcome, index) => {
-        const unsent = outcome === undefined ? deliveries[index]?.unsentError(error) : undefined;
-        return outcome ?? (unsent === undefined ? failed : { error: unsent });
-      });
-    }
-  }
-
-  async #waitForFinish(id: string, call: CallOptions): Promise<WireTask> {
-    requireString("id", id);
-    const timeoutDetail = `task ${id} has not finished and is unaffected`;
-    return this.#calls.wait(
-      call,
-      ({ limits }) => waitForFinish(this.#mesh, id, limits),
-      timeoutDetail,
-    );
-  }
-
-  async #resultOf<Name extends NameOf<Types>>(
-    type: Name,
-    id: string,
-    call: CallOptions,
-  ): Promise<ResultOf<Types[Name]>> {
-    const task = await this.#waitForFinish(id, call);
-    if (task.status !== WireStatus.COMPLETED) throw new TaskFailedError(taskFrom(task));
-    if (task.unopened !== undefined) {
-      const message = `task ${id} completed, but its result cannot be read: ${task.unopened}`;
-      throw new RefusedError("unopened", message);
-    }
-    if (task.payloadHidden === true) {
-      const message = `task ${id} completed, but reading its result requires the operate role`;
-      throw new RefusedError("forbidden", message);
-    }
-    const result = payload.value(task.result ?? "");
-    const schema = this.#types?.[type]?.result;
-    if (schema === undefined) return result;
-    const checked = await checkValue(schema, result);
-    if (checked.kind === "value") return checked.value;
-    const field = checked.path === "" ? "result" : `result.${checked.path}`;
-    throw invalidField(field, `of task ${id} does not match its schema: ${checked.message}`);
-  }
-}
-
-/** Rethrows anything that is not the outcome of a task, such as the caller's abort reason. */
-function failedOutcome(thrown: unknown): SubmissionOutcome {
-  const error = toClientError(thrown);
-  if (error instanceof TaskmeshError) return { error };
-  throw error;
-}
-
-function skippedAfterKeyFailure(): SubmissionOutcome {
-  const message = "not accepted: an earlier task with the same concurrencyKey failed temporarily";
-  return { error: new UnavailableError("overloaded", message) };
-}
-
-/** Middleware that rejects one task must not hide the outcomes of the others. */
-function interceptedOutcome(error: unknown): SubmissionOutcome {
-  if (error instanceof TaskmeshError) return { error };
-  return { error: invalidField("task", `was rejected by middleware: ${String(error)}`, error) };
 }

@@ -3,7 +3,8 @@ import { type TlsMismatch, tlsMismatchAt } from "../../rpc/transport/tls-mismatc
 import { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { type NodeDirectory, withHint } from "../../rpc/calls/peers.js";
 import type { TaskTypes } from "../../contract/task-types/index.js";
-import { Client, type ClientMiddleware, type Connection } from "./client.js";
+import { Client, type Connection } from "./client.js";
+import type { ClientMiddleware } from "./task-submitter.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DiscoveredNodes } from "./discovered-nodes.js";
 import { directoryOf, type MeshLocation } from "./mesh-location.js";

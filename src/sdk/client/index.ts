@@ -14,20 +14,21 @@ export type { ConnectionOptions } from "./connection-options.js";
 export type { MeshAddress } from "./mesh-location.js";
 export type { Credentials } from "./credentials.js";
 export type {
-  AtomicSubmission,
   CancelOptions,
   Client,
-  ClientMiddleware,
-  OutgoingTask,
   RetryOptions,
   SendEventOptions,
   StepFailure,
   Step,
+  TaskEdit,
+} from "./client.js";
+export type {
+  AtomicSubmission,
   Submission,
   SubmissionOutcome,
   SubmitManyOptions,
-  TaskEdit,
-} from "./client.js";
+} from "./submit-many.js";
+export type { ClientMiddleware, OutgoingTask } from "./task-submitter.js";
 export type {
   BulkCancelOptions,
   BulkOptions,
