@@ -1,5 +1,5 @@
 // Preloaded into the processes that tests start. Most live for seconds, which does not repay the early compilation that
-// src/launcher/children/v8-tuning.ts selects. They keep the threshold that it selects on a starved machine.
+// src/launcher/children/v8-tuning.ts selects. They compile late instead.
 const { syncBuiltinESMExports } = require("node:module");
 const v8 = require("node:v8");
 const { isMainThread } = require("node:worker_threads");

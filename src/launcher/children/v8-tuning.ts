@@ -2,65 +2,23 @@
 import { setFlagsFromString, getHeapStatistics } from "node:v8";
 import { constants, type NodeGCPerformanceDetail, PerformanceObserver } from "node:perf_hooks";
 
-// Tunes how soon V8 optimizes code. Each task runs a lot of code once, so by default the first thousands of
-// tasks would each use up to twice the CPU time. Compiling early helps if there is spare CPU. On a starved
-// machine, it would consume over half of a new process's CPU time.
-
-const CHECK_EVERY_MS = 250;
-/** A check that is this late counts as a sign of starvation. */
-const LATE_MS = 40;
 /**
- * Starvation begins when the share of late checks reaches `STARVED_SHARE`, and ends when it falls below
- * `RECOVERED_SHARE`.
+ * Each task runs a lot of code once, so by default the first thousands of tasks would run unoptimized. Keyed by V8's
+ * major version. From 13 (Node.js 24), a cheap compiler runs first and no tuning is needed.
  */
-const STARVED_SHARE = 0.3;
-const RECOVERED_SHARE = 0.1;
-const CHECK_WEIGHT = 0.2;
-/** Below this utilization of the event loop, compiling early costs more than it saves. */
-const IDLE_UTILIZATION = 0.05;
-
-interface Threshold {
-  readonly flag: string;
-  readonly eager: number;
-  /** V8's default. */
-  readonly idle: number;
-  readonly starved: number;
-}
-
-/** Keyed by V8's major version. From 13 (Node.js 24), a cheap compiler runs first and no tuning is needed. */
-const THRESHOLDS: ReadonlyMap<string, Threshold> = new Map([
-  ["11", { flag: "--interrupt-budget", eager: 10_000, idle: 135_168, starved: 1_000_000 }],
-  ["12", { flag: "--invocation-count-for-turbofan", eager: 600, idle: 3_000, starved: 20_000 }],
+const EARLY_OPTIMIZATION: ReadonlyMap<string, string> = new Map([
+  ["11", "--interrupt-budget=10000"],
+  ["12", "--invocation-count-for-turbofan=600"],
 ]);
 
-export function optimizerThreshold(v8Version = process.versions.v8): Threshold | undefined {
-  return THRESHOLDS.get(v8Version.split(".", 1)[0] ?? "");
+export function optimizerFlag(v8Version = process.versions.v8): string | undefined {
+  return EARLY_OPTIMIZATION.get(v8Version.split(".", 1)[0] ?? "");
 }
 
 /** For long-lived processes. It applies to all their threads. */
 export function tuneOptimizer(): void {
-  const threshold = optimizerThreshold();
-  if (threshold === undefined) return;
-  const { flag, eager, idle, starved } = threshold;
-  let isStarved = false;
-  let lateShare = 0;
-  let current = eager;
-  let idleMs = performance.nodeTiming.idleTime;
-  let checkedAtMs = performance.now();
-  setFlagsFromString(`${flag}=${eager}`);
-  setInterval(() => {
-    const nowMs = performance.now();
-    const isLate = nowMs - checkedAtMs > CHECK_EVERY_MS + LATE_MS;
-    const { idleTime } = performance.nodeTiming;
-    const isIdle = idleTime - idleMs > (1 - IDLE_UTILIZATION) * (nowMs - checkedAtMs);
-    idleMs = idleTime;
-    checkedAtMs = nowMs;
-    lateShare += CHECK_WEIGHT * (Number(isLate) - lateShare);
-    isStarved = lateShare >= (isStarved ? RECOVERED_SHARE : STARVED_SHARE);
-    const next = isStarved ? starved : isIdle ? idle : eager;
-    if (next !== current) setFlagsFromString(`${flag}=${next}`);
-    current = next;
-  }, CHECK_EVERY_MS).unref();
+  const flag = optimizerFlag();
+  if (flag !== undefined) setFlagsFromString(flag);
 }
 
 // Spaces out full garbage collections. V8 starts one when the heap has grown by a percentage of its live

@@ -7,6 +7,7 @@ import {
   status,
   type UntypedServiceImplementation,
 } from "@grpc/grpc-js";
+import { MINIMUM_VERSION } from "../../../src/contract/input/mesh-versions.js";
 import { OLDEST_INDEX_METADATA_KEY } from "../../../src/rpc/transport/status.js";
 import {
   ClusterServiceService,
@@ -78,7 +79,7 @@ export class FakeNode {
   };
   members: readonly { readonly id: string; readonly address: string }[] = [];
   term = 1;
-  version = 4;
+  version = MINIMUM_VERSION;
   clusterQueries = 0;
   redisConnected = true;
   /** The WhyTask response for any known task. */
