@@ -1,4 +1,5 @@
 // Durations, counts and progress, as an operator sees them.
+import { shellQuote } from "../contract/presentation.js";
 
 const UNITS: readonly (readonly [number, string])[] = [
   [86_400_000, "d"],
@@ -14,6 +15,11 @@ export function formatDuration(ms: number): string {
 
 export function pluralize(count: number, noun: string): string {
   return `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+/** Makes text one argument of a shell command, and quotes it only if necessary. */
+export function shellWord(text: string): string {
+  return /^[\w.:/-]+$/.test(text) ? text : shellQuote(text);
 }
 
 export interface ProgressState {

@@ -36,7 +36,7 @@ import {
   truncate,
 } from "../../terminal/output.js";
 import { relativeTime, table, type Column } from "../../terminal/table.js";
-import { formatDuration } from "../../../tooling/format.js";
+import { formatDuration, shellWord } from "../../../tooling/format.js";
 import { waitUntilReady } from "./wait-ready.js";
 import { limitPerKind } from "../../../contract/presentation.js";
 
@@ -276,10 +276,9 @@ function problemRows({
   schedule,
   filter,
 }: WorkProblemJson): [string, string][] {
-  const flags = Object.entries(filter).map(([name, value]) => {
-    const word = /^[\w.:-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`;
-    return `--${name.replace(/[A-Z]/g, "-$&").toLowerCase()} ${word}`;
-  });
+  const flags = Object.entries(filter).map(
+    ([name, value]) => `--${name.replace(/[A-Z]/g, "-$&").toLowerCase()} ${shellWord(value)}`,
+  );
   let command = `tasks ${flags.sort().join(" ")}`;
   if (kind === "overdue-backup") command = "status";
   else if (schedule !== null) command = `schedule ${schedule}`;

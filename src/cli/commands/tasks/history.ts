@@ -7,7 +7,7 @@ import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../..
 import { paint, printOutput } from "../../terminal/output.js";
 import { sparkline } from "../../terminal/progress.js";
 import { table } from "../../terminal/table.js";
-import { formatDuration } from "../../../tooling/format.js";
+import { formatDuration, shellWord } from "../../../tooling/format.js";
 
 const ROWS = 24;
 const COLUMNS = ["SUBMITTED", "COMPLETED", "FAILED", "DIED", "BACKLOG", "WAIT", "RUN"];
@@ -106,8 +106,4 @@ function formatTime(ms: number | null): string {
 
 function peakOf(counts: readonly (number | null)[]): number {
   return Math.max(0, ...counts.map((count) => count ?? 0));
-}
-
-function shellWord(text: string): string {
-  return /^[\w.:/-]+$/.test(text) ? text : `'${text.replaceAll("'", String.raw`'\''`)}'`;
 }
