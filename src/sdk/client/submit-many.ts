@@ -3,7 +3,7 @@ import { POSITION_RULE, resolvePositions } from "../../contract/input/atomic-bat
 import { GatheredBatch } from "../../rpc/calls/atomic-batch.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import type { DataOf, SubmitOptions, TaskTypes } from "../../contract/task-types/index.js";
-import { TaskHandle } from "./task-handle.js";
+import type { TaskHandle } from "./task-handle.js";
 import {
   atomicItemError,
   toClientError,

@@ -19,6 +19,13 @@ const task = {
   history: [],
 };
 
+const health = {
+  status: "unhealthy",
+  reasons: ["no leader"],
+  advice: [],
+  faultTolerance: { survivesMachineLoss: "unknown", reasons: [] },
+  readiness: { ready: false, reasons: ["no leader"] },
+};
 const cutLink = {
   ...{ from: "n1", to: "n2", cut: true, delayMs: 0, jitterMs: 50, loss: 0.1 },
   ...{ healsInMs: 2_500, at: ["n1", "n2"] },
@@ -99,7 +106,7 @@ async function respond(request: IncomingMessage): Promise<[number, unknown]> {
   if (line.endsWith("/schedules/nightly")) return [201, { name: "nightly", fired: 0 }];
   if (line === "GET /chaos/links") return [200, { links: [cutLink], unreachable: [] }];
   if (line.includes("/chaos")) return [200, chaosResult];
-  if (line === "GET /health") return [503, { status: "unhealthy", reasons: ["no leader"] }];
+  if (line === "GET /health") return [503, health];
   if (line === "POST /workers/n2/drain") return [200, { id: "n2", state: "draining", running: 3 }];
   if (line === "POST /workers/n3/drain") return [200, { id: "n3", state: "drained", running: 0 }];
   if (line === "GET /workers") return [503, { title: "no leader", code: "no_leader" }];
@@ -296,7 +303,9 @@ attempt 1 on n3 (entry 58)
   test("status shows an unhealthy mesh and exits with 1", async () => {
     const { code, stdout, stderr } = await cli(["status", "--url", url]);
 
-    expect(stdout).toBe("status   unhealthy\nreasons  no leader\n");
+    expect(stdout).toBe(
+      "status   unhealthy\nreasons  no leader\n\nsurvives the loss of a machine: unknown\nevery machine is ready: no\n",
+    );
     expect(stderr).toBe("taskmesh: the mesh is unhealthy\n");
     expect(code).toBe(1);
   });

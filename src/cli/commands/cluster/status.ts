@@ -119,7 +119,7 @@ async function fetchStatus(gateway: GatewayClient): Promise<MeshStatus> {
 
 function statusLines(meshStatus: MeshStatus): string[] {
   const {
-    health: { faultTolerance, readiness, advice = [], ...health },
+    health: { faultTolerance, readiness, advice, ...health },
     workers,
   } = meshStatus;
   const { queues: queueRows, ...counts } = health.queues ?? {};
@@ -130,18 +130,14 @@ function statusLines(meshStatus: MeshStatus): string[] {
     })
     .filter(([, text]) => text !== "");
   const lines = formatPairs(rows);
-  if (faultTolerance !== undefined) {
-    const { survivesMachineLoss, reasons } = faultTolerance;
-    lines.push("", `survives the loss of a machine: ${textOf(survivesMachineLoss)}`);
-    lines.push(...reasons.map((reason) => `  ${textOf(reason)}`));
-  }
-  if (readiness !== undefined) {
-    lines.push(`every machine is ready: ${readiness.ready ? "yes" : "no"}`);
-    const unlisted = readiness.reasons.filter(
-      (reason) => !health.reasons.some((shown) => shown.endsWith(reason)),
-    );
-    lines.push(...unlisted.map((reason) => `  ${textOf(reason)}`));
-  }
+  const { survivesMachineLoss, reasons } = faultTolerance;
+  lines.push("", `survives the loss of a machine: ${textOf(survivesMachineLoss)}`);
+  lines.push(...reasons.map((reason) => `  ${textOf(reason)}`));
+  lines.push(`every machine is ready: ${readiness.ready ? "yes" : "no"}`);
+  const unlisted = readiness.reasons.filter(
+    (reason) => !health.reasons.some((shown) => shown.endsWith(reason)),
+  );
+  lines.push(...unlisted.map((reason) => `  ${textOf(reason)}`));
   if (advice.length > 0) lines.push("", "advice:", ...advice.map((line) => `  ${textOf(line)}`));
   if (workers.length > 0) lines.push("", ...workerTable(workers));
   const queues = objectsOf(queueRows);

@@ -38,7 +38,7 @@ export async function waitUntilReady(
   for (;;) {
     let reasons: readonly string[];
     try {
-      const { readiness } = await gateway.call<Required<HealthReport>>("/health", {
+      const { readiness } = await gateway.call<HealthReport>("/health", {
         accept: [503],
       });
       reasons = readiness.reasons;
