@@ -1,5 +1,5 @@
 // A producer and a worker for any build of the SDK. It prints each acknowledged task, and checks
-// every result, until standard input closes. Arguments: the task type, and "steps" to use steps.
+// every result, until standard input closes. Its argument is the task type.
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect } from "taskmesh/client";
@@ -7,14 +7,13 @@ import { createWorker } from "taskmesh/worker";
 
 /** Each task runs until the next is submitted, so one is always in flight. */
 const INTERVAL_MS = 600;
-const [type = "", mode] = process.argv.slice(2);
+const [type = ""] = process.argv.slice(2);
 const nodes = String(process.env["TASKMESH_NODES"]).split(",");
 const worker = createWorker({
   nodes,
   handlers: {
     [type]: async ({ data }, ctx) => {
       const double = () => sleep(INTERVAL_MS, Number(data) * 2);
-      if (mode !== "steps") return double();
       const result = await ctx.step("multiply", double);
       // Suspends the task, so that a replay reads the step.
       await ctx.sleep("pause", 100);

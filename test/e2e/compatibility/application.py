@@ -1,6 +1,5 @@
 """The Python counterpart of application.mjs; its worker runs as a separate process."""
 
-import os
 import select
 import sys
 import time
@@ -19,8 +18,6 @@ def multiply(number):
 
 @app.task
 def triple(number):
-    if os.environ["MODE"] != "steps":
-        return multiply(number)
     ctx = taskmesh.current_task()
     result = ctx.step("multiply", multiply, number)
     ctx.sleep("pause", 0.1)

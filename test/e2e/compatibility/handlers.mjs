@@ -41,6 +41,11 @@ const HANDLERS = {
     await ctx.invoke("process", "parcel", { queue: "paused" });
     return [charged, await ctx.step("notify", work)];
   },
+  async rolls_back(ctx) {
+    await ctx.step("charge", work, { undo: work });
+    await ctx.waitForEvent("upgraded");
+    throw new Error("out of stock");
+  },
   async fallback_step(ctx) {
     try {
       return await ctx.step("card", charge);
@@ -118,6 +123,7 @@ async function handle({ data }, ctx) {
 await sdk
   .createWorker({
     nodes: String(process.env["TASKMESH_NODES"]).split(","),
+    token: process.env["TASKMESH_TOKEN"],
     handlers: { typescript: handle, ...("workflow" in sdk && { declared: sdk.workflow(handle) }) },
   })
   .start();

@@ -5,6 +5,7 @@ import os
 import time
 from typing import Any
 
+import taskmesh
 from taskmesh import App, CurrentTask, current_task
 
 DAY_S = 86_400
@@ -46,6 +47,22 @@ async def fallback_step(ctx: CurrentTask) -> object:
         return await ctx.astep("card", charge)
     except DeclinedError as error:
         return [str(error), await ctx.astep("invoice", work)]
+
+
+async def refund(*_: object) -> None:
+    pass
+
+
+async def open_invoke(ctx: CurrentTask) -> object:
+    charged = await ctx.astep(taskmesh.Step("charge", undo=refund), work)
+    await child.with_options(queue="paused").ainvoke("parcel")
+    return [charged, await ctx.astep("notify", work)]
+
+
+async def rolls_back(ctx: CurrentTask) -> object:
+    await ctx.astep(taskmesh.Step("charge", undo=refund), work)
+    await ctx.await_for_event("upgraded")
+    raise DeclinedError("out of stock")
 
 
 async def retry_helper(ctx: CurrentTask) -> object:
@@ -123,9 +140,13 @@ async def unfinished_children(ctx: CurrentTask) -> object:
     return (await ctx.await_for_children()).completed
 
 
-@app.task
-async def python(name: str) -> dict[str, Any]:
+async def handle(name: str) -> dict[str, Any]:
     ctx = current_task()
     outcome = await globals()[name](ctx)
     await ctx.await_for_event("upgraded")
     return {"outcome": outcome, "last": await ctx.astep("last", work)}
+
+
+app.task(name="python")(handle)
+if hasattr(app, "workflow"):
+    app.workflow(name="python_declared")(handle)

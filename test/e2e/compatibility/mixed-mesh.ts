@@ -27,6 +27,8 @@ export class MixedMesh {
   readonly folder = mkdtempSync(path.join(tmpdir(), "taskmesh-mixed-"));
   readonly dataDir = path.join(this.folder, "data");
   readonly http: MeshHttp;
+  /** Variables for every process that starts afterwards. `http` also sends the token among them. */
+  readonly env: NodeJS.ProcessEnv = {};
   readonly #processes = new Map<string, StartedProcess>();
 
   private constructor(
@@ -34,7 +36,11 @@ export class MixedMesh {
     readonly ports: readonly number[],
     readonly nodeIds: readonly string[],
   ) {
-    this.http = new MeshHttp(`http://127.0.0.1:${String(ports.at(-1))}`);
+    this.http = new MeshHttp(`http://127.0.0.1:${String(ports.at(-1))}`, (url, init) => {
+      const token = this.env["TASKMESH_TOKEN"];
+      const headers = token === undefined ? {} : { authorization: `Bearer ${token}` };
+      return fetch(url, { ...init, headers: { ...headers, ...(init?.headers as object) } });
+    });
     this.configure({});
   }
 
@@ -58,7 +64,10 @@ export class MixedMesh {
   }
 
   start(name: string, program: string, args: readonly string[], env = {}): StartedProcess {
-    const child = spawn(program, args, { cwd: this.folder, env: plainEnvironment(env) });
+    const child = spawn(program, args, {
+      cwd: this.folder,
+      env: plainEnvironment({ ...this.env, ...env }),
+    });
     const started = { child, end: waitForExit(child), stdout: "" };
     child.stdout.on("data", (chunk: Buffer) => (started.stdout += chunk.toString()));
     this.#processes.set(name, started);

@@ -1,8 +1,5 @@
-// Tests this build with the data, the nodes and the SDKs of the latest release.
-import { NODE_IDS } from "./mixed-mesh.js";
-import { RELEASES } from "./releases.js";
-import { upgradeTests } from "./rolling-upgrade.js";
+// Opens the data of the latest release.
+import { LATEST_RELEASE } from "./releases.js";
 import { storedDataTests } from "./stored-data.js";
 
-storedDataTests(RELEASES.slice(-1), NODE_IDS);
-upgradeTests(RELEASES.slice(-1));
+storedDataTests([LATEST_RELEASE]);

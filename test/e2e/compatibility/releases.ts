@@ -18,21 +18,17 @@ export const RELEASES = JSON.parse(
   readFileSync(new URL("releases.json", import.meta.url), "utf8"),
 ) as readonly Release[];
 
+/** The only release that can run alongside this build. */
+export const LATEST_RELEASE = RELEASES.at(-1) as Release;
+
 /** False in a shallow clone or a source archive. */
-export const hasHistory = RELEASES.every(
-  ({ commit }) => spawnSync("git", ["cat-file", "-e", commit], { cwd: packageRoot }).status === 0,
-);
+export const hasHistory =
+  spawnSync("git", ["cat-file", "-e", LATEST_RELEASE.commit], { cwd: packageRoot }).status === 0;
 
 export const BUILD_TIMEOUT_MS = 600_000;
 
 // Outside the checkout, so that a release cannot resolve the checkout's node_modules.
 const CACHE_FOLDER = path.join(homedir(), ".cache/taskmesh-test-releases");
-
-/** The development dependencies that build a release. The tests also load its BullMQ. */
-const BUILD_PACKAGES = [
-  ...["@bufbuild/buf", "ts-proto", "rolldown", "bullmq"],
-  ...["typescript", "@typescript/native", "@types/node"],
-];
 
 /** The build requirements of every released Python SDK. */
 const PYTHON_BUILD_PACKAGES = ["hatchling>=1.27", "grpcio-tools==1.76.0"];
@@ -47,8 +43,6 @@ export function buildRelease({ commit }: Release): Promise<string> {
     await run(root, "tar", "-xf", "source.tar");
     addTarballUrls(root);
     skipTypeCheck(root);
-    // The deployment tests start the latest release through its setup, which requires a complete build.
-    if (commit !== RELEASES.at(-1)?.commit) skipUnusedParts(root);
     await run(root, process.execPath, "src/bootstrap/setup.mjs");
   });
 }
@@ -58,29 +52,6 @@ function skipTypeCheck(root: string): void {
   editFile(root, "tsconfig.build.json", (text) =>
     text.replace('"compilerOptions": {', '$& "noCheck": true,'),
   );
-}
-
-/** No test uses the dashboard, the type declarations or the test tools of an earlier release. */
-function skipUnusedParts(root: string): void {
-  editFile(root, "src/bootstrap/setup.mjs", (text) =>
-    text.replace(/^ {2}.*\bbuildDashboard\b.*,\n/m, ""),
-  );
-  // The compiler requires at least one input.
-  editFile(root, "tsconfig.build.json", (text) =>
-    text.includes("emitDeclarationOnly")
-      ? text.replace('"include": ["src"]', '"include": ["src/**/version.ts"]')
-      : text,
-  );
-  // npm omits the locked packages that nothing requires.
-  editFile(root, "package.json", (text) => {
-    const manifest = JSON.parse(text) as { devDependencies: Record<string, string> };
-    const needed = Object.entries(manifest.devDependencies).filter(([name]) =>
-      BUILD_PACKAGES.includes(name),
-    );
-    // The SDKs bundle this optional import of `debug`, which only a test tool installs.
-    const devDependencies = { ...Object.fromEntries(needed), "supports-color": "*" };
-    return JSON.stringify({ ...manifest, devDependencies });
-  });
 }
 
 function editFile(root: string, name: string, edit: (text: string) => string): void {
@@ -100,6 +71,14 @@ export async function installReleasedPython(release: Release): Promise<string> {
     await run(wheels, builder, "-m", "pip", ...install);
   });
   return pythonIn(environment);
+}
+
+/** Returns a directory for PYTHONPATH. */
+export function installCelery(): Promise<string> {
+  return cached("celery", async (root) => {
+    const install = ["install", "--quiet", "--target", root, "celery==5.7.*"];
+    await run(root, await installPythonBuilder(), "-m", "pip", ...install);
+  });
 }
 
 /** Returns an interpreter with pip and the build tools. Installing them takes longer than building an SDK. */

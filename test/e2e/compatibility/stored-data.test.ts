@@ -1,5 +1,5 @@
-// Opens the data of the earlier releases. One node is enough, because a follower stores the same formats.
+// Opens the data of the releases before the latest.
 import { RELEASES } from "./releases.js";
 import { storedDataTests } from "./stored-data.js";
 
-storedDataTests(RELEASES.slice(0, -1), ["n1"]);
+storedDataTests(RELEASES.slice(0, -1));

@@ -8,64 +8,68 @@ import { waitFor } from "../../support/wait-for.js";
 import { type MixedMesh, WAIT_TIMEOUT_MS } from "./mixed-mesh.js";
 
 const DAY_MS = 86_400_000;
-/** Outlasts the release's shutdown, but expires before this build has started. */
+/** Outlasts the release's shutdown, but expires before this build opens the data. */
 const SHORT_SLEEP_MS = 5_000;
 
-/** Suspended tasks that a release wrote, and that this build must continue. */
-export class StoredWorkflows {
-  /** The number of pending tasks: a child in the paused queue, and the tasks that wait for their key. */
-  static readonly PENDING_TASKS = 3;
+/** The IDs of suspended tasks that a release wrote, and that this build must continue. */
+export interface StoredWorkflows {
+  readonly sleeper: string;
+  readonly approval: string;
+  readonly parent: string;
+  /** The tasks with an ordered key. The first waits for an event and blocks the others. */
+  readonly ordered: readonly string[];
+}
 
-  private constructor(
-    readonly mesh: MixedMesh,
-    readonly sleeper: string,
-    readonly approval: string,
-    readonly parent: string,
-    /** The IDs of the tasks with an ordered key. The first waits for an event and blocks the others. */
-    readonly ordered: readonly string[],
-  ) {}
-
-  /** Requires the release's worker, and a paused queue named "paused". */
-  static async write(mesh: MixedMesh, concurrencyKey: string): Promise<StoredWorkflows> {
-    const { http } = mesh;
-    await http.expectOk("PUT", "/queues/ordered", { perKey: { ordered: true } });
-    const sleeper = await submitAndAwaitSuspension(mesh, { type: "sleeper", data: DAY_MS });
-    const approval = await submitAndAwaitSuspension(mesh, { type: "approval" });
-    const parent = await submitAndAwaitSuspension(mesh, { type: "parent" });
-    const keyed = { queue: "ordered", concurrencyKey };
-    const ordered = [await submitAndAwaitSuspension(mesh, { type: "approval", ...keyed })];
-    // Without the key's order, the higher priority would run first.
-    for (const priority of [1, 9]) {
-      ordered.push((await http.submit({ type: "process", data: 1, priority, ...keyed })).id);
-    }
-    return new StoredWorkflows(mesh, sleeper, approval, parent, ordered);
+/** Requires the release's worker, and a paused queue named "paused". */
+export async function writeWorkflows(
+  mesh: MixedMesh,
+  concurrencyKey: string,
+): Promise<StoredWorkflows> {
+  const { http } = mesh;
+  await http.expectOk("PUT", "/queues/ordered", { perKey: { ordered: true } });
+  const sleeper = await submitAndAwaitSuspension(mesh, { type: "sleeper", data: DAY_MS });
+  const approval = await submitAndAwaitSuspension(mesh, { type: "approval" });
+  const parent = await submitAndAwaitSuspension(mesh, { type: "parent" });
+  const keyed = { queue: "ordered", concurrencyKey };
+  const ordered = [await submitAndAwaitSuspension(mesh, { type: "approval", ...keyed })];
+  // Without the key's order, the higher priority would run first.
+  for (const priority of [1, 9]) {
+    ordered.push((await http.submit({ type: "process", data: 1, priority, ...keyed })).id);
   }
+  return { sleeper, approval, parent, ordered };
+}
 
-  /** The paths whose responses must survive the upgrade. */
-  get routes(): string[] {
-    const ids = [this.sleeper, this.approval, this.parent, ...this.ordered];
-    return ["/queues/ordered", ...ids.flatMap((id) => [`/tasks/${id}`, `/tasks/${id}/steps`])];
-  }
+/** The paths whose responses must survive the upgrade. */
+export function routesOfWorkflows({
+  sleeper,
+  approval,
+  parent,
+  ordered,
+}: StoredWorkflows): string[] {
+  const ids = [sleeper, approval, parent, ...ordered];
+  return ["/queues/ordered", ...ids.flatMap((id) => [`/tasks/${id}`, `/tasks/${id}/steps`])];
+}
 
-  /** Requires this build's worker, and that the paused queue was resumed. */
-  async expectToContinue(): Promise<void> {
-    const { http } = this.mesh;
-    const [first = "", ...waiting] = this.ordered;
-    expect((await http.waitUntilFinished(this.parent)).result).toEqual({ total: 1, completed: 1 });
-    for (const id of waiting) expect((await http.task(id)).status).toBe("pending");
-    for (const id of [this.approval, first]) {
-      await http.expectOk("POST", `/tasks/${id}/events/approved`, { id });
-      const { result } = await http.waitUntilFinished(id);
-      expect(result).toEqual({ before: "released", event: { id }, after: "current" });
-    }
-    const finished = await Promise.all(this.ordered.map((id) => http.waitUntilFinished(id)));
-    expect(finished.map(({ status }) => status)).toEqual(this.ordered.map(() => "completed"));
-    const times = finished
-      .flatMap(({ startedAt, finishedAt }) => [startedAt, finishedAt])
-      .map(String);
-    expect(times).toEqual(times.toSorted());
-    expect((await http.task(this.sleeper)).status).toBe("scheduled");
+/** Requires this build's worker, and that the paused queue was resumed. */
+export async function expectWorkflowsToContinue(
+  { http }: MixedMesh,
+  stored: StoredWorkflows,
+): Promise<void> {
+  const [first = "", ...waiting] = stored.ordered;
+  expect((await http.waitUntilFinished(stored.parent)).result).toEqual({ total: 1, completed: 1 });
+  for (const id of waiting) expect((await http.task(id)).status).toBe("pending");
+  for (const id of [stored.approval, first]) {
+    await http.expectOk("POST", `/tasks/${id}/events/approved`, { id });
+    const { result } = await http.waitUntilFinished(id);
+    expect(result).toEqual({ before: "released", event: { id }, after: "current" });
   }
+  const finished = await Promise.all(stored.ordered.map((id) => http.waitUntilFinished(id)));
+  expect(finished.map(({ status }) => status)).toEqual(stored.ordered.map(() => "completed"));
+  const times = finished
+    .flatMap(({ startedAt, finishedAt }) => [startedAt, finishedAt])
+    .map(String);
+  expect(times).toEqual(times.toSorted());
+  expect((await http.task(stored.sleeper)).status).toBe("scheduled");
 }
 
 export async function startWorker(mesh: MixedMesh, build: string, name: string): Promise<void> {
@@ -77,7 +81,7 @@ export async function startWorker(mesh: MixedMesh, build: string, name: string):
 }
 
 /**
- * Since format 4, a task is woken if its worker exits soon after suspending it, which would change the recorded
+ * A task is woken if its worker exits soon after suspending it, which would change the recorded
  * responses. No call reports the end of that period.
  */
 export function waitUntilSuspensionsAreFinal(): Promise<void> {

@@ -9,7 +9,8 @@ import { buildRelease, installReleasedPython, type Release } from "./releases.js
 
 interface Case {
   readonly name: string;
-  readonly outcome: unknown;
+  /** Absent if the handler fails, and its steps are undone. */
+  readonly outcome?: unknown;
   readonly children?: number;
   /** The first format whose release could replay it. */
   readonly sinceFormat?: number;
@@ -30,7 +31,6 @@ const CASES: readonly Case[] = [
   { name: "finished_children", outcome: [2, 3], children: 3 },
   { name: "unfinished_children", outcome: 2, children: 2, isBlocked: true },
 ];
-/** Python's workflows are replayed from recorded tasks, in test_released_tasks.py. */
 const WORKFLOW_CASES: readonly Case[] = [
   ...CASES.filter(({ name }) =>
     ["fallback_step", "sleep_wins", "open_race", "pipelines"].includes(name),
@@ -43,8 +43,14 @@ const WORKFLOW_CASES: readonly Case[] = [
     isBlocked: true,
     sinceFormat: 7,
   },
+  { name: "rolls_back", sinceFormat: 7 },
 ].map((one) => ({ sinceFormat: 6, ...one }));
-const TYPES = { typescript: CASES, python: CASES, declared: WORKFLOW_CASES };
+const TYPES = {
+  typescript: CASES,
+  python: CASES,
+  declared: WORKFLOW_CASES,
+  python_declared: WORKFLOW_CASES.filter(({ name }) => name !== "shared_names"),
+};
 
 export interface SuspendedHandler extends Case {
   readonly type: string;
@@ -98,11 +104,15 @@ export async function expectHandlersToContinue(
   const checks = handlers.map(async ({ type, name, id, outcome, children = 0 }) => {
     for (const event of ["late", "upgraded"])
       await http.expectOk("POST", `/tasks/${id}/events/${event}`, {});
-    const { result, error } = await http.waitUntilFinished(id);
+    const task = await http.waitUntilFinished(id);
     const { tasks } = await http.expectOk<{ tasks: unknown[] }>("GET", `/tasks?parent=${id}`);
+    const expected =
+      outcome === undefined
+        ? { status: "dead", error: { message: "out of stock" }, rollback: { state: "finished" } }
+        : { result: { outcome, last: "current" }, error: null };
     expect
-      .soft({ result, error, children: tasks.length }, `${type} ${name}`)
-      .toEqual({ result: { outcome, last: "current" }, error: null, children });
+      .soft({ ...task, children: tasks.length }, `${type} ${name}`)
+      .toMatchObject({ ...expected, children });
   });
   await Promise.race([exited, Promise.all(checks)]);
 }

@@ -6,6 +6,7 @@ const build = String(process.argv[2]);
 
 await createWorker({
   nodes: String(process.env["TASKMESH_NODES"]).split(","),
+  token: process.env["TASKMESH_TOKEN"],
   handlers: {
     sleeper: async ({ data }, ctx) => {
       const before = await ctx.step("before", () => build);

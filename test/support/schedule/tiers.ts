@@ -22,6 +22,7 @@ export const GATE = [
     "languages/shared-queue/",
     "conformance/sdks",
     "compatibility/previous-release",
+    "compatibility/rolling-upgrade",
     "process/leader-crash",
     "process/node-failures",
     "docs/tutorial",

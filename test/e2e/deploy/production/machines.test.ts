@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { describe, expect } from "vitest";
-import { buildRelease, hasHistory, type Release, RELEASES } from "../../compatibility/releases.js";
+import { buildRelease, hasHistory, LATEST_RELEASE } from "../../compatibility/releases.js";
 import { serverTests } from "../servers/server-tests.js";
 import { type Platform, productionScenario } from "./scenario.js";
 
@@ -12,7 +12,7 @@ const backup = path.join(servers.network.dataDirOf("operator"), "backup.tgz");
 
 const machines: Platform = {
   async install() {
-    const release = await buildRelease(RELEASES.at(-1) as Release);
+    const release = await buildRelease(LATEST_RELEASE);
     await servers.bootstrap(path.join(release, "src/bootstrap/taskmesh.mjs"));
     const file = path.join(servers.adminFolder, "../application/connection-string.txt");
     return readFileSync(file, "utf8").trim();

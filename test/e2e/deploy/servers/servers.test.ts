@@ -5,7 +5,7 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { describe, expect, test } from "vitest";
 import { waitFor } from "../../../support/wait-for.js";
-import { buildRelease, hasHistory, type Release, RELEASES } from "../../compatibility/releases.js";
+import { buildRelease, hasHistory, LATEST_RELEASE } from "../../compatibility/releases.js";
 import { linesOf } from "../../torture/machines/report.js";
 import { stepsOf } from "../../torture/machines/sequence.js";
 import { Trial } from "../../torture/machines/trial.js";
@@ -35,7 +35,7 @@ function filesOf(host: string): Record<string, string> {
 
 describe("three servers", { timeout: TIMEOUT_MS }, () => {
   test("of the previous release form a mesh", async () => {
-    const release = await buildRelease(RELEASES.at(-1) as Release);
+    const release = await buildRelease(LATEST_RELEASE);
     // The folders of release 0.4 have this setting.
     const settings = { "redis.announce": "names" };
     await servers.bootstrap(path.join(release, "src/bootstrap/taskmesh.mjs"), settings);
