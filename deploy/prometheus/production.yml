@@ -1,4 +1,4 @@
-# Scrapes a mesh with TLS and tokens, such as deploy/kubernetes/production. Create the files in /etc/taskmesh with:
+# Scrapes a mesh with TLS and tokens. Substitute your gateways' addresses, and create the files in /etc/taskmesh with:
 #
 #   taskmesh certs client prometheus
 #   taskmesh tokens add prometheus --role monitor --to prometheus.token
@@ -19,7 +19,7 @@ scrape_configs:
       cert_file: /etc/taskmesh/client-prometheus.crt
       key_file: /etc/taskmesh/client-prometheus.key
     http_sd_configs:
-      - url: https://gateway.taskmesh:443/metrics/targets
+      - url: https://10.0.0.1:5000/metrics/targets
         refresh_interval: 10s
         authorization: &token
           type: Bearer # Prometheus 2.42 does not apply this default in http_sd_configs.
@@ -34,6 +34,5 @@ scrape_configs:
     scheme: https
     authorization: *token
     tls_config: *gateway
-    # The Service reaches one gateway at a time. For complete HTTP metrics, list each gateway or use kubernetes_sd_configs.
     static_configs:
-      - targets: ["gateway.taskmesh:443"]
+      - targets: ["10.0.0.1:5000", "10.0.0.2:5000", "10.0.0.3:5000"]

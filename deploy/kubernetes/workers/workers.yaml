@@ -1,5 +1,8 @@
-# Stateless workers, which need no volume or Service. This runs docs/examples/word-worker.mjs from the taskmesh image;
-# substitute your own image and command.
+# Stateless workers for a mesh from the Helm chart. This runs docs/examples/word-worker.mjs from the taskmesh image;
+# substitute your own image and command. scaling.yaml needs KEDA (https://keda.sh), and a Prometheus that scrapes the mesh.
+#
+#   kubectl -n taskmesh apply -f deploy/kubernetes/workers
+#   taskmesh submit count-words '{"text": "to be or not to be"}' --queue words
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -10,10 +13,7 @@ spec:
     matchLabels: { app.kubernetes.io/name: words }
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: words
-        # Required by the nodes' network policy.
-        taskmesh.dev/client: "true"
+      labels: { app.kubernetes.io/name: words }
     spec:
       # Must exceed the worker's stopGraceMs (10 s by default). On SIGTERM, it finishes or returns its tasks.
       terminationGracePeriodSeconds: 20
@@ -29,11 +29,8 @@ spec:
           image: taskmesh:latest
           imagePullPolicy: IfNotPresent
           command: [tini, --, node, docs/examples/word-worker.mjs]
-          env:
-            - name: TASKMESH_NODES
-              value: nodes:50051
           envFrom:
-            - secretRef: { name: words, optional: true }
+            - secretRef: { name: taskmesh-connection }
           resources:
             requests: { cpu: 100m, memory: 128Mi }
             limits: { memory: 512Mi }
@@ -41,8 +38,3 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
-          volumeMounts:
-            - { name: certificate, mountPath: /certificates, readOnly: true }
-      volumes:
-        - name: certificate
-          secret: { secretName: words-certificate, optional: true }

@@ -1,5 +1,5 @@
 // Validates the container manifests in deploy/ with their own tools, and their settings with taskmesh.
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, test, type TestContext } from "vitest";
@@ -13,12 +13,12 @@ afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 type Environment = Readonly<Record<string, string | number>>;
 
-/** Loads the settings as a process in the image would. @param file the config file, if any */
-function loadSettings(env: Environment, file?: string): LoadedConfig["config"] {
+/** Loads the settings as a process in the image would. */
+function loadSettings(env: Environment): LoadedConfig["config"] {
   const variables = Object.fromEntries(
     Object.entries(env).map(([name, value]) => [name, String(value)]),
   );
-  return loadConfig({ env: variables, file, cwd: folder, packageRoot }).config;
+  return loadConfig({ env: variables, file: undefined, cwd: folder, packageRoot }).config;
 }
 
 describe("compose.yaml", () => {
@@ -46,7 +46,7 @@ describe("compose.yaml", () => {
   });
 });
 
-describe("the manifests, parsed by their own tools", () => {
+describe("the Compose files, parsed by Compose's library", () => {
   const program = path.join(folder, "manifests");
   let missingTool = "";
   // Do not download missing modules. Run `go mod download` in test/e2e/deploy/manifests for that.
@@ -59,27 +59,26 @@ describe("the manifests, parsed by their own tools", () => {
     else expect(await go("build", "-o", program)).toEqual({ ok: true, output: "" });
   }, 300_000);
 
-  async function parseManifests(
+  async function parseProject(
     context: TestContext,
-    kind: string,
     ...relativePaths: readonly string[]
   ): Promise<unknown> {
     if (missingTool !== "") context.skip(`${missingTool} is missing`);
     const files = relativePaths.map((file) => path.join(packageRoot, file));
-    const { ok, output } = await runProgram(program, [kind, ...files]);
+    const { ok, output } = await runProgram(program, files);
     expect(ok, output).toBe(true);
     return JSON.parse(output);
   }
 
   test("compose.yaml is a valid project", async (context) => {
-    const project = await parseManifests(context, "compose", "compose.yaml");
+    const project = await parseProject(context, "compose.yaml");
 
     expect(project).toMatchObject({ name: "taskmesh", services: { jaeger: {}, n1: {} } });
   });
 
   test("deploy/compose/tls.yaml enables TLS for every taskmesh process", async (context) => {
     const files = ["compose.yaml", "deploy/compose/tls.yaml"];
-    const { services } = (await parseManifests(context, "compose", ...files)) as {
+    const { services } = (await parseProject(context, ...files)) as {
       readonly services: Readonly<Record<string, { readonly environment: Environment }>>;
     };
 
@@ -92,69 +91,17 @@ describe("the manifests, parsed by their own tools", () => {
       });
     }
   });
-
-  test("deploy/kubernetes/workers scales its own deployment", async (context) => {
-    const objects = (await parseManifests(
-      context,
-      "kubernetes",
-      "deploy/kubernetes/workers",
-    )) as KubernetesObject[];
-    const scaled = objects.find(({ kind }) => kind === "ScaledObject");
-    const deployment = objects.find(({ kind }) => kind === "Deployment");
-
-    expect(objects).toHaveLength(2);
-    expect(scaled?.spec?.scaleTargetRef).toEqual({ name: deployment?.metadata.name });
-  });
-
-  test.for(["development", "production"])(
-    "deploy/kubernetes/%s builds, and each object matches its type",
-    async (name, context) => {
-      const objects = (await parseManifests(
-        context,
-        "kubernetes",
-        `deploy/kubernetes/${name}`,
-      )) as KubernetesObject[];
-      const configs = objects.filter(({ kind }) => kind === "ConfigMap");
-      const workloads = objects.filter(({ spec }) => spec?.template !== undefined);
-
-      expect(workloads.map(({ metadata }) => metadata.name).sort()).toEqual([
-        ...["gateway", "node", "redis"],
-      ]);
-      for (const { containers = [], volumes = [] } of workloads.map(podOf)) {
-        const mountedConfigMaps = volumes.flatMap(({ configMap }) => configMap?.name ?? []);
-        expect(configs.map(({ metadata }) => metadata.name)).toEqual(
-          expect.arrayContaining(mountedConfigMaps),
-        );
-        for (const { image, securityContext } of containers) {
-          expect(image).toMatch(/:[\w.-]+$/);
-          expect(securityContext).toMatchObject({ readOnlyRootFilesystem: true });
-        }
-      }
-      const text = configs.flatMap(({ data }) => data?.["cluster.config.json"] ?? []);
-      const file = path.join(folder, `${name}.json`);
-      writeFileSync(file, text.join());
-      expect(loadSettings({}, file)).toMatchObject({
-        metrics: { port: 9_464 },
-        backups: { intervalMs: 21_600_000 },
-        redis: { failoverWaitMs: 20_000 },
-      });
-    },
-  );
 });
 
-interface KubernetesObject {
-  readonly kind: string;
-  readonly metadata: { readonly name: string };
-  readonly data?: Readonly<Record<string, string>>;
-  readonly spec?: {
-    readonly template?: { readonly spec: PodSpec };
-    readonly scaleTargetRef?: { readonly name: string };
+test("KEDA's example scales its own deployment, with only strings as the trigger's metadata", () => {
+  const read = (name: string): unknown =>
+    parse(readFileSync(path.join(packageRoot, "deploy/kubernetes/workers", name), "utf8"));
+  const { metadata } = read("workers.yaml") as { metadata: { name: string } };
+  const { spec } = read("scaling.yaml") as {
+    spec: { scaleTargetRef: object; triggers: { metadata: object }[] };
   };
-}
 
-interface PodSpec {
-  readonly containers?: readonly { readonly image: string; readonly securityContext: unknown }[];
-  readonly volumes?: readonly { readonly configMap?: { readonly name: string } }[];
-}
-
-const podOf = ({ spec }: KubernetesObject): PodSpec => spec?.template?.spec ?? {};
+  expect(spec.scaleTargetRef).toEqual({ name: metadata.name });
+  for (const value of spec.triggers.flatMap((one): unknown[] => Object.values(one.metadata)))
+    expect(value).toBeTypeOf("string");
+});

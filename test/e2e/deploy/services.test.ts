@@ -1,15 +1,8 @@
 // Validates the systemd units.
-import {
-  copyFileSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import {
   GATEWAY_STOP_MS,
   MARGIN_MS,
@@ -21,11 +14,9 @@ import { configSchema } from "../../../src/platform/config/schema.js";
 import { packageRoot } from "../../support/built-cli.js";
 import { runProgram } from "../../support/run-program.js";
 
-test.each([
-  "src/cli/init/taskmesh.service",
-  "deploy/systemd/taskmesh.service",
-  "deploy/systemd/taskmesh-node.service",
-])("%s allows the longest shutdown, and backups on other storage", (file) => {
+const UNITS = ["src/cli/init/taskmesh.service", "deploy/systemd/taskmesh.service"];
+
+test.each(UNITS)("%s allows the longest shutdown, and backups on other storage", (file) => {
   const unit = readFileSync(path.join(packageRoot, file), "utf8");
   const worker = { stopGraceMs: 600_000, threads: { abortGraceMs: 60_000 } };
   const childrenMs = GATEWAY_STOP_MS + nodeStopMs(configSchema.parse({ worker })) + 2 * MARGIN_MS;
@@ -36,28 +27,19 @@ test.each([
   expect(unit).toMatch(/^ProtectSystem=full$/m);
 });
 
-test("systemd-analyze finds no errors in the units", async (context) => {
+test.for(UNITS)("systemd-analyze finds no errors in %s", async (file, context) => {
   if (!(await runProgram("systemd-analyze", ["--version"])).ok) {
     context.skip("systemd-analyze is missing");
   }
   const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-units-"));
-  try {
-    const units = readdirSync(path.join(packageRoot, "deploy/systemd")).map((name) => {
-      const text = readFileSync(path.join(packageRoot, "deploy/systemd", name), "utf8");
-      const unit = path.join(folder, name);
-      // systemd-analyze checks that the program exists.
-      writeFileSync(unit, text.replaceAll("/opt/taskmesh/", `${packageRoot}/`));
-      return unit;
-    });
+  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+  const unit = path.join(folder, "taskmesh.service");
+  const text = readFileSync(path.join(packageRoot, file), "utf8");
+  // systemd-analyze checks that the program exists.
+  writeFileSync(unit, text.replaceAll("/opt/taskmesh/", `${packageRoot}/`));
 
-    expect(units).toHaveLength(3);
-    const serverUnit = path.join(folder, "server.service");
-    copyFileSync(path.join(packageRoot, "src/cli/init/taskmesh.service"), serverUnit);
-    units.push(serverUnit);
-    expect(await runProgram("systemd-analyze", ["verify", "--man=no", ...units])).toEqual({
-      ...{ ok: true, output: "" },
-    });
-  } finally {
-    rmSync(folder, { recursive: true, force: true });
-  }
+  expect(await runProgram("systemd-analyze", ["verify", "--man=no", unit])).toEqual({
+    ok: true,
+    output: "",
+  });
 });

@@ -5,6 +5,7 @@ import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { writeRelease } from "../../../../src/cli/init/kubernetes.js";
 import { CHART_FOLDER } from "../../../../src/cli/init/machine-config.js";
+import { packageRoot } from "../../../support/built-cli.js";
 import { type ControlPlane, missingTools, startControlPlane } from "../control-plane.js";
 import type { Pod } from "./kubelet.js";
 
@@ -68,4 +69,16 @@ test("five pods fit on three nodes next to a tainted one, and a drain needs no f
   };
   await expect.poll(async () => (await podCounts()).sort(), { timeout: 60_000 }).toEqual([1, 2, 2]);
   expect(await cluster.kubectl("drain", "a", "--dry-run=client")).toContain("node/a drained");
+
+  // The example workers are valid, and their Secret is the chart's.
+  const workers = path.join(packageRoot, "deploy/kubernetes/workers/workers.yaml");
+  const applied = await cluster.kubectl(
+    "apply",
+    "--dry-run=server",
+    "-f",
+    workers,
+    "-o",
+    "jsonpath={..secretRef.name}",
+  );
+  await cluster.kubectl("get", "secret", applied);
 });
