@@ -159,4 +159,6 @@ async function pack({ folder }: MixedMesh, file: string, names: string[]): Promi
 const release = RELEASES.find(({ formatVersion }) => String(formatVersion) === process.argv[2]);
 if (release === undefined)
   throw new Error("pass the format of a release in test/e2e/compatibility/releases.json");
+// A failed job stores its error's stack, which would name this checkout.
+Error.stackTraceLimit = 0;
 await freeze(release);

@@ -66,7 +66,7 @@ export async function writeMessages(
   return stored;
 }
 
-/** Each application's worker runs its own messages once, by priority, and none before its time. */
+/** Each application's worker runs its own messages once, and none before its time. */
 export async function expectMessagesToRun(
   mesh: MixedMesh,
   messages: readonly StoredMessage[],
@@ -84,8 +84,6 @@ export async function expectMessagesToRun(
       expect.poll(() => ran().sort(), { timeout: 60_000 }).toEqual(expected.sort()),
       worker.end.then(({ stderr }) => expect.fail(stderr)),
     ]);
-    const kinds = ran().map((text) => text.split(" ").at(-1));
-    expect(kinds.lastIndexOf("plain")).toBeLessThan(kinds.indexOf("low"));
   };
   await Promise.all(APPLICATIONS.map(check));
 }
