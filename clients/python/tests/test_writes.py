@@ -392,6 +392,14 @@ def test_a_worker_reports_an_outdated_mesh(
         consumer.stop()
 
 
+def test_a_node_that_omits_its_time_leaves_the_local_clock(
+    leader: Leader, connect: Connect
+) -> None:
+    write(connect(), task()).result(WAIT_SECONDS)
+
+    assert leader.calls[0].request.expires_at_ms > time.time() * 1000
+
+
 def test_a_preview_needs_mesh_version_9(leader: Leader) -> None:
     with closing(App(leader.address)) as app, pytest.raises(UnavailableError, match="version 9"):
         app.preview_many("cancel", queue="mail")

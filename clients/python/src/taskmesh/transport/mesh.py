@@ -489,7 +489,9 @@ class Mesh:
             return False
         remember_members(self._seeds, (member.address for member in cluster.members))
         self._version = cluster.version
-        self.log_clock.observe(cluster.now_ms, sent_at)
+        # Release 0.6.0 omits it.
+        if cluster.now_ms:
+            self.log_clock.observe(cluster.now_ms, sent_at)
         if 0 < self._term < cluster.term:
             for response, (abandon, address) in self._batches.items():
                 if address != cluster.leader_address and not response.done():
