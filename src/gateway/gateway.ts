@@ -21,7 +21,6 @@ import type { Tracing } from "../platform/tracing/tracing.js";
 import { STOP_GRACE_MS } from "./http/fixed-limits.js";
 import { GatewayCertificates } from "./gateway-certificates.js";
 import { MeshClient } from "../rpc/calls/mesh-client.js";
-import { MeshRejection } from "../rpc/calls/mesh-rejection.js";
 import { Overview } from "./overview/overview.js";
 import type { ProcessControl } from "./process-control.js";
 import { buildServer } from "./server.js";
@@ -148,11 +147,7 @@ function tokenFollowerOptions(mesh: MeshClient, host: string): TokenFollowerOpti
     name: `the gateway on ${isWildcard(host) ? hostname() : host} (process ${process.pid})`,
     call: (request, signal) =>
       // The follower retries, and a new attempt must not get a longer timeout.
-      mesh.call("followTokens", request, { signal, retryForMs: 0 }).catch((error: unknown) => {
-        if (error instanceof MeshRejection && error.problem.code === "not_upgraded")
-          return undefined;
-        throw error;
-      }),
+      mesh.call("followTokens", request, { signal, retryForMs: 0 }),
   };
 }
 

@@ -70,7 +70,10 @@ export const ERRORS = {
   },
   overloaded: { status: 503, when: "A capacity limit was reached." },
   redis_unavailable: { status: 503, when: "The call requires Redis, which is unavailable." },
-  not_upgraded: { status: 503, when: "A node of an older release does not support this field." },
+  not_upgraded: {
+    status: 503,
+    when: "A node of an earlier release does not support this call or field.",
+  },
   not_ready: { status: 503, when: "The gateway has no leader yet, or the node is not ready." },
   stopping: { status: 503, when: "The gateway is shutting down; use another one." },
 } as const satisfies Readonly<Record<string, DescribedError>>;
@@ -97,6 +100,7 @@ const MESH_ERRORS: readonly ErrorCode[] = [
   "no_leader",
   "wrong_node",
   "no_node",
+  "not_upgraded",
   "overloaded",
   "redis_unavailable",
   "stopping",

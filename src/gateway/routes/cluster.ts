@@ -66,7 +66,7 @@ export const clusterSection = {
         "The node's own entries, committed or not, without payloads. Needs neither a leader nor Redis.",
       query: raftLogQuery,
       response: ({ schemaOf }) => schemaOf(RAFT_LOG),
-      errors: ["not_found", "gone", "not_upgraded"],
+      errors: ["not_found", "gone"],
       handle: async ({ mesh, request, params }) => {
         const { from = 0, limit = 0 } = validated(raftLogQuery, request.query);
         return RAFT_LOG.value(await mesh.raftLog({ nodeId: params.id, from, limit }));
@@ -102,7 +102,6 @@ export const clusterSection = {
         "Replaces every member's log with a snapshot, clears the event history and rewrites Redis's " +
         "append-only file. `done` is false if a member could not do so.",
       response: ({ schemaOf }) => schemaOf(COMPACTION),
-      errors: ["not_upgraded"],
       handle: async ({ rpc, reply, context: { stopping } }) =>
         COMPACTION.value(await withClientSignal(reply, stopping, (signal) => rpc({}, { signal }))),
     },
@@ -110,7 +109,6 @@ export const clusterSection = {
       summary: "List what needs attention",
       description: "The problems that keep work from getting done, and a summary of each queue.",
       response: ({ schemaOf }) => schemaOf(ATTENTION),
-      errors: ["not_upgraded"],
       handle: async ({ rpc }) => {
         const response = await rpc({});
         const problems = PROBLEM_KINDS.flatMap((kind) =>

@@ -91,7 +91,7 @@ export const deadLetterSection = {
           searched,
           retained,
         }) satisfies SchemaKeys<DeadLetterPage>,
-      errors: ["invalid_cursor", "not_upgraded"],
+      errors: ["invalid_cursor"],
       handle: async ({ mesh, request, reply }) => {
         const page = await mesh.call("listTasks", deadLettersRequestFrom(request.query));
         const deadLetters = page.tasks.map(deadLetterJson).join(",");
@@ -109,7 +109,7 @@ export const deadLetterSection = {
           searched,
           retained,
         }) satisfies SchemaKeys<GroupPage>,
-      errors: ["invalid_cursor", "not_upgraded"],
+      errors: ["invalid_cursor"],
       handle: async ({ rpc, request }) => {
         const { groups, nextCursor, searched, retained } = await rpc(
           groupsRequestFrom(request.query),
@@ -133,7 +133,7 @@ export const deadLetterSection = {
       },
       response: ({ count, deadLetterActionFields }) =>
         z.object({ retried: count, ...deadLetterActionFields }),
-      errors: ["invalid_cursor", "not_upgraded"],
+      errors: ["invalid_cursor"],
       handle: async ({ rpc, request }) => {
         const selection = selectionFrom(request);
         const { ids, more, nextCursor = null } = selection ? await rpc({ selection }) : NOTHING;
@@ -151,7 +151,7 @@ export const deadLetterSection = {
       },
       response: ({ count, deadLetterActionFields }) =>
         z.object({ dropped: count, ...deadLetterActionFields }),
-      errors: ["invalid_cursor", "not_upgraded"],
+      errors: ["invalid_cursor"],
       handle: async ({ rpc, request }) => {
         const selection = selectionFrom(request);
         const { ids, more, nextCursor = null } = selection ? await rpc({ selection }) : NOTHING;

@@ -88,7 +88,6 @@ export const flowEndpoints = {
       }) satisfies SchemaKeys<JobSchedulerJson>;
       return z.object({ schedulers: z.array(scheduler), nextCursor });
     },
-    errors: ["not_upgraded"],
     handle: async ({ mesh, request }) => {
       const { queue, cursor = "" } = validated(schedulersQuery, request.query);
       if (queue !== undefined)

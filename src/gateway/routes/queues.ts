@@ -14,7 +14,6 @@ import { validated, requireSameName } from "../http/validated.js";
 const LIMITS_ENDPOINT = {
   description:
     "Omitted limits stay, also within `perKey` and `retention`. Send null to remove one.",
-  errors: ["not_upgraded"],
   body: {
     schema: queueLimits,
     examples: {

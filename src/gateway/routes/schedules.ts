@@ -62,7 +62,7 @@ export const scheduleSection = {
       },
       statuses: { 201: "The schedule was created.", 200: "The schedule was replaced." },
       response: ({ schedule }) => schedule,
-      errors: ["unknown_type", "not_editable", "not_upgraded"],
+      errors: ["unknown_type", "not_editable"],
       handle: async ({ rpc, request, reply, params: { name }, context: { config } }) => {
         requireBody(request.body, "a JSON object");
         const { schedule, created } = await rpc({
@@ -80,14 +80,14 @@ export const scheduleSection = {
       summary: "Pause a schedule",
       description: "The pause survives a PUT that omits `paused`.",
       response: ({ schedule }) => schedule,
-      errors: ["not_found", "not_upgraded"],
+      errors: ["not_found"],
       handle: callByName,
     },
     resumeSchedule: {
       summary: "Resume a schedule",
       description: "Ends any pause. Occurrences that fell within it are not submitted.",
       response: ({ schedule }) => schedule,
-      errors: ["not_found", "not_upgraded"],
+      errors: ["not_found"],
       handle: callByName,
     },
     runSchedule: {
@@ -99,7 +99,7 @@ export const scheduleSection = {
         200: "The call was repeated, or another task holds the `uniqueKey`; returns that task.",
       },
       response: ({ task }) => task,
-      errors: ["not_found", "gone", "not_upgraded"],
+      errors: ["not_found", "gone"],
       handle: async ({ rpc, params, request, reply }) => {
         const response = await rpc({ name: params.name });
         const task = requirePresent(response.task);
@@ -124,7 +124,7 @@ export const scheduleSection = {
         },
       },
       response: ({ scheduleSync: result }) => result,
-      errors: ["unknown_type", "not_upgraded"],
+      errors: ["unknown_type"],
       handle: async ({ rpc, request, reply, context: { config } }) => {
         requireBody(request.body, "a JSON object");
         const response = await rpc(syncFrom(request.body, config.retries.backoff));

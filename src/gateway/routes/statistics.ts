@@ -7,7 +7,7 @@ import {
 } from "../../contract/resources/statistics.js";
 import type { GetStatisticsRequest } from "../../gen/mesh/v1/statistics.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
-import { HttpProblem, invalidField } from "../http/problem.js";
+import { invalidField } from "../http/problem.js";
 import { validated } from "../http/validated.js";
 import { name, parseDurationParam, plainText, wholeNumber } from "../schemas/query-schema.js";
 import { pastTime } from "../schemas/task-query.js";
@@ -46,17 +46,11 @@ export const statisticsEndpoints = {
   getStatistics: {
     summary: "Read task statistics over time",
     query,
-    errors: ["not_upgraded", "redis_unavailable"],
+    errors: ["redis_unavailable"],
     response: ({ statistics }) => statistics,
     handle: async ({ rpc, request }) => {
       const call = requestFrom(validated(query, request.query));
-      const response = await rpc(call);
-      if (call.range !== undefined && response.isHistory !== true) {
-        const message =
-          "the node that responded keeps no history: upgrade all nodes, or use window";
-        throw new HttpProblem(503, "not_upgraded", message, { field: "from" });
-      }
-      return STATISTICS.value(response);
+      return STATISTICS.value(await rpc(call));
     },
   },
 } satisfies Section["endpoints"];

@@ -138,7 +138,7 @@ export const taskSection = {
         200: "Duplicate submission; returns the existing task.",
       },
       response: ({ submittedTask }) => submittedTask,
-      errors: ["unknown_type", "gone", "outcome_unknown", "not_upgraded"],
+      errors: ["unknown_type", "gone", "outcome_unknown"],
       preHandler: rejectSubmissionQuery,
       handle: async ({ request, reply, mesh, context: { config } }) => {
         requireBody(request.body, "a JSON object");
@@ -172,14 +172,7 @@ export const taskSection = {
             z.union([z.object({ task: submittedTask }), z.object({ error: problem })]),
           ),
         }),
-      errors: [
-        "too_many_items",
-        "unknown_type",
-        "gone",
-        "already_ended",
-        "outcome_unknown",
-        "not_upgraded",
-      ],
+      errors: ["too_many_items", "unknown_type", "gone", "already_ended", "outcome_unknown"],
       handle: "manual",
     },
     listTasks: {
@@ -194,7 +187,7 @@ export const taskSection = {
           searched,
           retained,
         }) satisfies SchemaKeys<TaskPage>,
-      errors: ["invalid_cursor", "not_upgraded"],
+      errors: ["invalid_cursor"],
       handle: async ({ rpc, request, reply }) => {
         const page = await rpc(listRequestFrom(request.query));
         return sendJson(
@@ -212,7 +205,7 @@ export const taskSection = {
           waitingFor: z.object(Object.fromEntries(WAIT_REASONS.map((reason) => [reason, count]))),
           nextCursor,
         }),
-      errors: ["invalid_cursor", "not_upgraded"],
+      errors: ["invalid_cursor"],
       handle: async ({ mesh, request }) => {
         const { filter, cursor } = groupsRequestFrom(request.query);
         filter.waitingFor ??= { reasons: [...WAIT_REASONS] };
@@ -239,7 +232,7 @@ export const taskSection = {
           asOfMs: count,
           nextCursor,
         }),
-      errors: ["invalid_cursor", "not_upgraded"],
+      errors: ["invalid_cursor"],
       handle: async ({ rpc, request }) => {
         requireBody(request.body, "a JSON object");
         const selection = selectionFrom(validated(previewBody, request.body));
@@ -271,7 +264,7 @@ export const taskSection = {
           nextCursor,
           searched: searched.optional(),
         }),
-      errors: ["invalid_cursor", "not_upgraded"],
+      errors: ["invalid_cursor"],
       handle: changeTasks,
     },
     getTask: {
@@ -339,14 +332,7 @@ export const taskSection = {
       },
       response: () =>
         z.object({ created: z.boolean().describe("False if the task already had this event.") }),
-      errors: [
-        "not_found",
-        "already_ended",
-        "key_reused",
-        "too_many_items",
-        "outcome_unknown",
-        "not_upgraded",
-      ],
+      errors: ["not_found", "already_ended", "key_reused", "too_many_items", "outcome_unknown"],
       handle: ({ rpc, params, request }) =>
         rpc({
           id: params.id,
@@ -380,7 +366,7 @@ export const taskSection = {
         examples: { "Start it now, with high priority": { delayMs: 0, priority: "high" } },
       },
       response: ({ task }) => task,
-      errors: ["not_found", "not_editable", "already_ended", "not_upgraded"],
+      errors: ["not_found", "not_editable", "already_ended"],
       handle: async ({ rpc, params, request, reply }) => {
         requireBody(request.body, "a JSON object");
         const { ifRevision } = validated(revisionQuery, request.query);
@@ -392,7 +378,7 @@ export const taskSection = {
       summary: "Delete a finished task",
       description: "Removes the task from Redis with its data, result, steps and logs.",
       response: ({ taskIdSchema }) => z.object({ id: taskIdSchema }),
-      errors: ["not_found", "not_deletable", "not_upgraded"],
+      errors: ["not_found", "not_deletable"],
       handle: async ({ rpc, params }) => {
         const { id } = params;
         await rpc({ id });
@@ -404,7 +390,7 @@ export const taskSection = {
       description:
         "A pending task never runs. A running task is signalled to abort. A workflow with undos stays unfinished until they have run, and has a `rollback`.",
       response: ({ task }) => task,
-      errors: ["not_found", "already_ended", "not_upgraded"],
+      errors: ["not_found", "already_ended"],
       query: cancelQuery,
       preHandler: requireNoBody,
       handle: async ({ rpc, params, request, reply }) => {
@@ -418,7 +404,7 @@ export const taskSection = {
       summary: "Retry a dead or cancelled task",
       description: "Resets the attempt count to 0. The task waits for its dependencies again.",
       response: ({ task }) => task,
-      errors: ["not_found", "not_retryable", "not_upgraded"],
+      errors: ["not_found", "not_retryable"],
       query: retryQuery,
       preHandler: requireNoBody,
       handle: async ({ rpc, params, request, reply }) => {

@@ -1,5 +1,4 @@
 // Wires up a node's access tokens: it serves their changes while it leads, and always follows them.
-import { QueueError } from "../../contract/errors.js";
 import { RPCS } from "../../contract/operations.js";
 import { stubOf } from "../../rpc/transport/unary-client.js";
 import { AddedTokensWriter, readAddedTokens } from "../../security/access/added-tokens-file.js";
@@ -50,22 +49,17 @@ export function replicateTokens(
       // Until the leader has responded, the node's own log may only be behind.
       if (request.knownIndex !== undefined) void lost.resubmit(signal);
       const context = { ...detachedContext(Date.now() + RPCS.followTokens.tryMs), signal };
-      try {
-        const { changes } = await forwarder.run(
-          {
-            request,
-            repeat: "none",
-            stub: stubOf("followTokens"),
-            local: (one) => leader.follow(one),
-          },
-          context,
-        );
-        // This node's own log may have overtaken the response.
-        return { changes: changes && changes.index >= tokens.set.index ? changes : undefined };
-      } catch (error) {
-        if (error instanceof QueueError && error.code === "not_upgraded") return undefined;
-        throw error;
-      }
+      const { changes } = await forwarder.run(
+        {
+          request,
+          repeat: "none",
+          stub: stubOf("followTokens"),
+          local: (one) => leader.follow(one),
+        },
+        context,
+      );
+      // This node's own log may have overtaken the response.
+      return { changes: changes && changes.index >= tokens.set.index ? changes : undefined };
     },
   });
   return leader;

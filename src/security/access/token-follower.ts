@@ -12,17 +12,14 @@ const CURRENT_FOR_MS = 3 * FOLLOW_WAIT_MS;
 /** How long a process that has just started lets callers wait for its first response. */
 const FIRST_RESPONSE_WAIT_MS = 5_000;
 const RETRY_MS = 200;
-/** If the leader lacks the call. Short, so that an upgraded leader knows this process before a token changes. */
-const OLD_LEADER_RETRY_MS = 500;
 
 export interface TokenFollowerOptions {
   /** Identifies the process to the leader and to operators. */
   readonly name: string;
-  /** Resolves with undefined if the leader's release has no tokens in its log. */
   readonly call: (
     request: FollowTokensRequest,
     signal: AbortSignal,
-  ) => Promise<FollowTokensResponse | undefined>;
+  ) => Promise<FollowTokensResponse>;
 }
 
 export class TokenFollower {
@@ -62,7 +59,7 @@ export class TokenFollower {
     while (!signal.aborted) {
       const fileTokens = this.#tokens.fileTokens.map(tokenMessage);
       const knownIndex = this.isCurrent ? this.#tokens.index : undefined;
-      let response: FollowTokensResponse | undefined;
+      let response: FollowTokensResponse;
       try {
         response = await call({ follower, knownIndex, fileTokens }, signal);
       } catch {
@@ -70,10 +67,9 @@ export class TokenFollower {
         await pause(RETRY_MS, signal);
         continue;
       }
-      if (response?.changes !== undefined) this.#tokens.apply(response.changes);
+      if (response.changes !== undefined) this.#tokens.apply(response.changes);
       this.#respondedAtMs = performance.now();
       this.#responded.abort();
-      if (response === undefined) await pause(OLD_LEADER_RETRY_MS, signal);
     }
   }
 }

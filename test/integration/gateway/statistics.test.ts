@@ -38,13 +38,6 @@ describe("the statistics", () => {
     ]);
   });
 
-  it("report a node that ignores the range, instead of returning its last hour", async () => {
-    const response = await mesh.app.inject("/statistics?from=8h");
-
-    expect(response.statusCode).toBe(503);
-    expect(response.json()).toMatchObject({ code: "not_upgraded" });
-  });
-
   it.each([
     "window=2h",
     "window=soon",
