@@ -1,18 +1,10 @@
-// The mesh versions that can be running, which both nodes and their callers check. An older node ignores unknown
+// The mesh versions that can be running, which both nodes and their callers check. Release 0.6 ignores unknown
 // fields, so a caller must not send them before the mesh has reached their version.
 import { QueueError } from "../errors.js";
 
 /** The version of release 0.6. A leader raises an older mesh to it before it serves, and clients call no older one. */
 export const MINIMUM_VERSION = 8;
-/** Gates everything that release 0.2 would misread. docs/operations/upgrades.md lists the features. */
-export const VERSION_5 = 5;
-/** Gates everything that release 0.3 would misread. */
-export const VERSION_6 = 6;
-/** Gates everything that release 0.4 would misread. */
-export const VERSION_7 = 7;
-/** Gates everything that release 0.5 would misread. */
-export const VERSION_8 = 8;
-/** Gates everything that release 0.6 would misread. */
+/** Gates everything that release 0.6 would misread. docs/operations/upgrades.md lists the features. */
 export const VERSION_9 = 9;
 
 /** Whether a taskmesh release of this name is too old to run alongside this one. */
@@ -25,9 +17,4 @@ const RETRY_AFTER_MS = 1_000;
 export function notUpgraded(field: string, version: number): QueueError {
   const message = `${field} requires mesh version ${version}: upgrade and start every node, or omit it`;
   return new QueueError("not_upgraded", message, { field, retryAfterMs: RETRY_AFTER_MS });
-}
-
-/** @throws QueueError "not_upgraded" */
-export function requireVersion5(activeVersion: number, field: string): void {
-  if (activeVersion < VERSION_5) throw notUpgraded(field, VERSION_5);
 }

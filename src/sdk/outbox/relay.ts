@@ -28,8 +28,6 @@ const RETRY_MS = { min: 100, max: 2_000 } as const;
 /** The delay after a pass over the waiting rows grows with the time that the pass took. */
 const SWEEP_DELAY = { minMs: 1_000, maxMs: 30_000, factor: 10 } as const;
 const FIRST_SEQ = "0";
-const UNLISTED_JOBS =
-  "BullMQ will not count these jobs until they start; give the relay's token the operate role for their queues";
 
 export interface RelayDeps {
   readonly database: Database;
@@ -66,7 +64,6 @@ export class RunningRelay {
   /** The pause before the next read of new rows. */
   #lingerMs = 0;
   #mustProbeMesh = false;
-  #hasLoggedListingError = false;
   #currentSleep: { readonly interrupt: () => void; readonly isIdle: boolean } | undefined;
   /** The failure that was logged last, until a batch succeeds. */
   #failure: string | undefined;
@@ -166,11 +163,7 @@ export class RunningRelay {
    * Counts the delivered rows, and logs one summary for the rows that have just become waiting and one for
    * those just rejected.
    */
-  #record({ verdicts, listingError }: Batch, previous: RowStatus): void {
-    if (listingError !== undefined && !this.#hasLoggedListingError) {
-      this.#hasLoggedListingError = true;
-      this.#log("warn", UNLISTED_JOBS, { error: listingError });
-    }
+  #record({ verdicts }: Batch, previous: RowStatus): void {
     const unrelayed = new Map<string, { row: Row; error: string; rows: number }>();
     for (const [row, verdict] of verdicts) {
       if (verdict.status === "relayed") this.#relayed += 1;
