@@ -5,6 +5,7 @@ import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { Job } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { countSchedulers } from "./schedulers.js";
+import { withAllListed } from "./unlisted-tasks.js";
 
 const WAITING = { state: TaskState.PENDING, maxRank: 0 };
 /** The jobs of a paused queue stay in "wait", so "paused" is always empty. */
@@ -38,7 +39,7 @@ export function countJobs(
       beforeMs: isLimited ? queue.session.clock.meshTimeOf(delayedBeforeMs) : undefined,
     });
   };
-  return Promise.all(types.map(count));
+  return withAllListed(queue, () => Promise.all(types.map(count)));
 }
 
 export function countByPriority(
@@ -46,9 +47,9 @@ export function countByPriority(
   priorities: readonly number[],
 ): Promise<number[]> {
   const ranks = priorities.map((priority) => queue.session.rankOf(priority));
-  return Promise.all(
-    ranks.map((rank) => queue.count({ state: TaskState.PENDING, minRank: rank, maxRank: rank })),
-  );
+  const count = (rank: number): Promise<number> =>
+    queue.count({ state: TaskState.PENDING, minRank: rank, maxRank: rank });
+  return withAllListed(queue, () => Promise.all(ranks.map(count)));
 }
 
 /** One list for each type. `start` and `end` are positions, as in Redis. */
@@ -73,7 +74,7 @@ export function listJobs(
     // BullMQ reverses these, because Redis keeps them as lists.
     return asc && (range === WAITING || type === "active") ? jobs.reverse() : jobs;
   };
-  return Promise.all(types.map(list));
+  return withAllListed(queue, () => Promise.all(types.map(list)));
 }
 
 /** Applications pass strings from queries, and Infinity. */

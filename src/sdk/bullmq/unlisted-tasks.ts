@@ -1,5 +1,5 @@
-// A task that was submitted with a job's type, such as over HTTP or by a schedule, runs like any job. BullMQ's lists and
-// counts include it once it is listed: when it starts, or when a call changes it or the whole list.
+// A task that was submitted with a job's type, such as over HTTP or by a schedule, runs like any job. It is put on
+// BullMQ's lists when it starts, or when a call first needs it there.
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import { TaskStatus } from "../../gen/mesh/v1/task.js";
 import { TaskFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
@@ -10,6 +10,19 @@ import type { MeshQueue } from "./mesh-queue.js";
 import { convertJob } from "./old-format.js";
 
 const { PENDING, SCHEDULED, COMPLETED, DEAD, CANCELLED } = TaskStatus;
+/** Covers the error of the estimate of the mesh's clock, and submissions that are still in flight. */
+const CLOCK_MARGIN_MS = 10_000;
+/** Jobs submitted before this time are listed. A queue that native tasks share must not be searched whole every time. */
+const LISTED_BEFORE_MS = new WeakMap<MeshQueue, number>();
+
+/** Runs a count or a list, and repeats it if some waiting jobs may not have been listed. */
+export async function withAllListed<T>(queue: MeshQueue, read: () => Promise<T>): Promise<T> {
+  const startMs = Math.floor(queue.session.clock.meshTimeOf(Date.now()));
+  const listing = listUnlisted(queue, [SCHEDULED, PENDING], LISTED_BEFORE_MS.get(queue));
+  const [result, hadUnlisted] = await Promise.all([read(), listing]);
+  LISTED_BEFORE_MS.set(queue, startMs - CLOCK_MARGIN_MS);
+  return hadUnlisted ? read() : result;
+}
 
 /** Reads a job in order to change it, which needs a listed task. */
 export async function findListedJob(
@@ -26,18 +39,23 @@ export async function countUnlisted(queue: MeshQueue, status: TaskStatus): Promi
   return (await queue.query({ kind: { $case: "unlisted", value: status } })).count;
 }
 
-/** @param statuses in the order in which a task passes through them, so that one that moves is still found */
+/**
+ * Returns false if the queue had no unlisted task.
+ * @param statuses in the order in which a task passes through them, so that one that moves is still found
+ */
 export async function listUnlisted(
   queue: MeshQueue,
   statuses: readonly TaskStatus[] = [SCHEDULED, PENDING, COMPLETED, DEAD, CANCELLED],
-): Promise<void> {
+  fromMs?: number,
+): Promise<boolean> {
   const counts = await Promise.all(statuses.map((status) => countUnlisted(queue, status)));
-  if (counts.some((count) => count > 0))
-    for (const status of statuses) await listInStatus(queue, status);
+  if (counts.every((count) => count === 0)) return false;
+  for (const status of statuses) await listInStatus(queue, status, fromMs);
+  return true;
 }
 
-async function listInStatus(queue: MeshQueue, status: TaskStatus): Promise<void> {
-  const fields = { queues: [queue.meshName], types: [queue.taskType], statuses: [status] };
+async function listInStatus(queue: MeshQueue, status: TaskStatus, fromMs?: number): Promise<void> {
+  const fields = { queues: [queue.meshName], types: [queue.taskType], statuses: [status], fromMs };
   const request = {
     ...ListTasksRequest.decode(new Uint8Array()),
     filter: { ...TaskFilter.decode(new Uint8Array()), ...fields },

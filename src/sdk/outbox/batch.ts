@@ -19,6 +19,8 @@ import {
 
 /** No round starts after this long, so that a long line does not keep the transaction open. */
 const MAX_BATCH_MS = 1_000;
+/** The connections whose token may only submit. BullMQ lists their jobs when it first reads them. */
+const CANNOT_LIST = new WeakSet<RelayMesh>();
 /** The mesh keeps an idempotency key for 24 hours. An older row is first looked up by its ID. */
 const KEY_TRUSTED_MS = 23 * 3_600_000;
 const RELAYED: Verdict = { status: "relayed" };
@@ -36,8 +38,6 @@ interface Item {
 export class Batch {
   /** A row without a verdict stays as it is. */
   readonly verdicts = new Map<Row, Verdict>();
-  /** Why the mesh has not listed a BullMQ job, if that is permanent. The job still runs. */
-  listingError: string | undefined;
   readonly #mesh: RelayMesh;
   readonly #rows: readonly Row[];
   /** For each line, the `seq` of its earliest waiting row. */
@@ -100,14 +100,14 @@ export class Batch {
       task?.id === request.id ? { ...request, queue: task.queue } : [],
     );
     const transactions = jobListingsOf(own);
-    if (transactions.length === 0) return true;
+    if (transactions.length === 0 || CANNOT_LIST.has(this.#mesh)) return true;
     try {
       const call = { transactions, session: "", sequence: 0, settledThrough: 0 };
       for (const { rejected } of (await this.#mesh.call("transact", call)).results)
         if (rejected !== undefined) throw new MeshRejection(rejected);
     } catch (error) {
       if (isTemporary(error)) this.#failure ??= asError(error);
-      else this.listingError = asError(error).message;
+      else CANNOT_LIST.add(this.#mesh);
       return !isTemporary(error);
     }
     return true;

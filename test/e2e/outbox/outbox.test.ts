@@ -153,7 +153,7 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     await expect(client.get(rolledBack)).rejects.toMatchObject({ code: "not_found" });
   });
 
-  test("BullMQ lists a relayed job, unless the relay's token may only submit it", async () => {
+  test("BullMQ lists a relayed job, also if the relay's token may only submit it", async () => {
     const queue = new Queue("jobs", { connection: {} }, taskmeshBackend(connectionOptions));
     onTestFinished(() => queue.close());
     await queue.add("own", {});
@@ -168,14 +168,14 @@ describe.skipIf(!hasPostgres())("the outbox (needs PostgreSQL)", () => {
     };
 
     const { running } = await startTestRelay({ token: tokens.admin });
-    await relay("listed");
+    const listedId = await relay("listed");
+    expect(await client.get(listedId)).toMatchObject({ externalId: listedId });
     await running.stop();
-    const { lines } = await startTestRelay();
+    await startTestRelay();
     const id = await relay("unlisted");
 
-    expect(await queue.getPrioritized()).toMatchObject([{ name: "listed" }]);
+    expect(await queue.getPrioritizedCount()).toBe(2);
     expect(await queue.getJob(id)).toMatchObject({ name: "unlisted" });
-    await waitFor("the relay has warned", () => lines.join().includes("the operate role"));
   });
 
   test("a commit notifies the relays, even while another transaction is open", async () => {
