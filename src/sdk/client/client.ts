@@ -47,6 +47,7 @@ import { requirePresent } from "../../rpc/calls/responses.js";
 import type { ListTaskStepsResponse as StepPage } from "../../gen/mesh/v1/steps.js";
 import {
   type AtomicSubmission,
+  type NameOf,
   type Submission,
   type SubmissionOutcome,
   submitMany,
@@ -56,8 +57,6 @@ import { TaskResults } from "./task-results.js";
 import { type ClientMiddleware, TaskSubmitter } from "./task-submitter.js";
 
 export type { Submission };
-
-type NameOf<Types extends TaskTypes> = keyof Types & string;
 
 /** A step, sleep or event of a task. */
 export type Step = ValueOf<typeof STEP>;

@@ -18,7 +18,7 @@ import { needsRedis } from "../../rpc/calls/submission-lanes.js";
 
 import { SUBMISSION_TIMEOUT_DETAIL, type TaskSubmitter } from "./task-submitter.js";
 
-type NameOf<Types extends TaskTypes> = keyof Types & string;
+export type NameOf<Types extends TaskTypes> = keyof Types & string;
 
 /** One task in a `submitMany` call. */
 export type Submission<Types extends TaskTypes> = {
