@@ -23,7 +23,6 @@ export interface RetryPreview {
 }
 
 /**
- * Undefined if the node cannot preview a retry from a step.
  * @param fromStep undefined for a plain retry
  * @param read gets a page of the task's steps with this query string
  */
@@ -31,15 +30,12 @@ export async function previewRetry(
   { rollback }: Pick<TaskJson, "rollback">,
   fromStep: string | undefined,
   read: (query: string) => Promise<StepPageJson>,
-): Promise<RetryPreview | undefined> {
+): Promise<RetryPreview> {
   const query = new URLSearchParams(fromStep === undefined ? {} : { fromStep });
   const [discarded, undone]: [string[], string[]] = [[], []];
   for (;;) {
     const page = await read(`?${query.toString()}`);
-    for (const step of page.steps) {
-      if (fromStep !== undefined && step.discarded === undefined) return undefined;
-      if (step.discarded === true) discarded.push(step.name);
-    }
+    for (const step of page.steps) if (step.discarded === true) discarded.push(step.name);
     for (const { name, fence } of page.undone ?? [])
       if (fence > (rollback?.fence ?? Infinity)) undone.unshift(name);
     if (page.nextCursor === null) break;

@@ -152,28 +152,25 @@ function descriptionOf(symbol: ts.Symbol): string {
   return `${summaryOf(comment)} ${guide ? `See ${guide[0]}.` : ""} [Source](${source})`;
 }
 
-/** Returns the first sentence of a doc comment, and any that gives a default or a replacement. */
+/** Returns the first sentence of a doc comment, and any that gives a default. */
 function summaryOf(comment: string): string {
   const [text = ""] = comment
     .slice("/**".length, -"*/".length)
     .replace(/^ *\* ?/gm, "")
     .replace(/\{@link ([^}]+)\}/g, "`$1`")
-    .replace("@deprecated Use", "Deprecated: use")
     .split(/@\w+ /);
   return text
     .trim()
     .replace(/\s+/g, " ")
     .split(/(?<=\.) (?=[A-Z`])/)
-    .filter((sentence, index) => index === 0 || /^De(fault|precated)/.test(sentence))
+    .filter((sentence, index) => index === 0 || sentence.startsWith("Default"))
     .join(" ");
 }
 
 /** Shortens the comments in a declaration to their summaries, or removes them. */
 function withComments(code: string, keepsSummaries: boolean): string {
   return code.replace(/\/\*\*.*?\*\/\s*/gs, (comment) =>
-    keepsSummaries || comment.includes("@deprecated")
-      ? `/** ${summaryOf(comment.trim())} */\n`
-      : "",
+    keepsSummaries ? `/** ${summaryOf(comment.trim())} */\n` : "",
   );
 }
 

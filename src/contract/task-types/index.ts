@@ -1,5 +1,4 @@
 // The exports of this module for `taskmesh/client` and `taskmesh/worker`.
-import type { ValidationResult } from "./standard-schema.js";
 
 export type { AsJson } from "./as-json.js";
 export {
@@ -28,6 +27,3 @@ export type {
   StandardSchema,
   ValidationResult,
 } from "./standard-schema.js";
-
-/** @deprecated Use `ValidationResult`. */
-export type Verdict<Output> = ValidationResult<Output>;

@@ -23,10 +23,3 @@ export function warnAboutChangedChild(childType: string): void {
 export function warnAboutUnsafeReplay(message: string): void {
   warnOnce("TASKMESH_UNSAFE_REPLAY", `unsafe-replay: ${message}`);
 }
-
-export function warnAboutMinifiedError(name: string): void {
-  warnOnce(
-    "TASKMESH_MINIFIED_ERROR",
-    `registerErrors received a class named "${name}", which looks minified. The next build may give that name to another class. Use literal names, as in registerErrors({ CardDeclined }).`,
-  );
-}

@@ -21,7 +21,6 @@ import type { NodeParts } from "./node-parts.js";
 import type { EventReporter } from "./event-log-wiring.js";
 import { describeFailure } from "../../worker/attempts/outcome.js";
 import { AssignmentLog } from "../tracing/assignment-log.js";
-import { MAX_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
 export function createAgent(
   parts: NodeParts,
@@ -48,7 +47,6 @@ export function createAgent(
       handlers,
       places: host === undefined ? { thread: threads } : { thread: threads, host },
       nowMs: () => clocks.wallMs(),
-      maxResultBytes: () => MAX_VALUE_BYTES,
       failed: (assignment, result) => writeFailure(loggerOf(assignment), assignment, result),
       line: (assignment, line) => writeLine(loggerOf(assignment), assignment, line),
     },

@@ -1,6 +1,5 @@
 // Applies the limits of a node's own worker to an external worker's reports. That worker is an untrusted
 // program, and others read its output.
-import { MAX_VALUE_BYTES } from "../../contract/input/value-limits.js";
 import type { ErrorDetails } from "../../gen/mesh/v1/task.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
@@ -39,7 +38,7 @@ function sanitizeOutcome(outcome: TaskReport["outcome"]): TaskReport["outcome"] 
       return { $case: "failure", value: failure("UnusableReport", message, true) };
     }
     case "result": {
-      const checked = resultOfJson(outcome.value, MAX_VALUE_BYTES);
+      const checked = resultOfJson(outcome.value);
       if (checked.kind !== "failure") return outcome;
       return { $case: "failure", value: checked.failure };
     }

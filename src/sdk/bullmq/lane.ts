@@ -21,9 +21,6 @@ import type { Session } from "./session.js";
 
 /** Shorter waits for a rate limit are not worth a message. */
 const THROTTLE_MS = { min: 1_000, max: 2 ** 31 };
-/** If more workers than this cannot share their streams, keepalives cost more than a slower start after idling. */
-const MAX_ALWAYS_ACTIVE = 8;
-const openLanes = new Set<Lane>();
 const groups = new WeakMap<Session, WorkerGroup>();
 
 export interface LaneOptions {
@@ -88,7 +85,6 @@ export class Lane {
 
   constructor(session: Session, options: LaneOptions) {
     this.#options = options;
-    openLanes.add(this);
     this.#reportsErrorsFromMs = performance.now() + session.timeoutMs;
     this.attached = new Promise((resolve) => (this.#onAttached = resolve));
     const open = (): Promise<void> | undefined =>
@@ -154,7 +150,6 @@ export class Lane {
   /** Resolves once the reports are durable or the wait for them has timed out. */
   async close(abandoned: readonly TaskAssignment[]): Promise<void> {
     this.#isClosed = true;
-    openLanes.delete(this);
     this.pause();
     await this.#opened?.catch(() => undefined);
     // The last reports need a few more microtasks to reach the outbox.
@@ -193,7 +188,6 @@ export class Lane {
       isUnstarted: (attempt) => !this.#started.has(keyOf(attempt)),
       // BullMQ cannot stop a processor, so giving up a job early would only make it run twice.
       outlivesWitnesses: true,
-      mayIdle: () => openLanes.size > MAX_ALWAYS_ACTIVE,
     });
     this.#worker.start();
   }

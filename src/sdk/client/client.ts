@@ -56,8 +56,6 @@ import {
 import { TaskResults } from "./task-results.js";
 import { type ClientMiddleware, TaskSubmitter } from "./task-submitter.js";
 
-export type { Submission };
-
 /** A step, sleep or event of a task. */
 export type Step = ValueOf<typeof STEP>;
 

@@ -8,7 +8,7 @@ import { invalidField, RefusedError } from "../../rpc/calls/client-errors.js";
 import { validateOptions, isArray, isObject } from "../../rpc/calls/option-rules.js";
 import { serializeTaskData, submissionOf } from "../../rpc/calls/submission.js";
 import { createTaskIdGenerator } from "../../rpc/transport/task-ids.js";
-import type { Submission } from "../client/client.js";
+import type { Submission } from "../client/submit-many.js";
 import { DECLARED_ENTRY } from "./schema.js";
 import { MAX_BYTES } from "./table.js";
 

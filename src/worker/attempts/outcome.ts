@@ -72,10 +72,12 @@ export function resultOf(value: unknown): ReturnedResult {
 }
 
 /** Validates a result that is already JSON text. */
-export function resultOfJson(json: string, maxResultBytes = MAX_VALUE_BYTES): ReturnedResult {
+export function resultOfJson(json: string): ReturnedResult {
   const sizeBytes = Buffer.byteLength(json);
-  if (sizeBytes > maxResultBytes)
-    return unusableResultFailure(`the handler's result ${tooLargeRule(sizeBytes, maxResultBytes)}`);
+  if (sizeBytes > MAX_VALUE_BYTES)
+    return unusableResultFailure(
+      `the handler's result ${tooLargeRule(sizeBytes, MAX_VALUE_BYTES)}`,
+    );
   const fault = jsonFaultOf(json);
   if (fault !== undefined) {
     const value = ["result", ...fault.path].join(".");

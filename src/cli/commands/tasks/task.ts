@@ -127,8 +127,6 @@ async function retry(id: string, options: RetryOptions): Promise<void> {
 async function printPreview(id: string, options: RetryOptions): Promise<void> {
   if (options.fromStep === undefined) throw usageError("--dry-run requires --from-step");
   const preview = await readPreview(id, options.fromStep, options);
-  if (preview === undefined)
-    throw usageError("--dry-run is not supported by this mesh: upgrade every node");
   printOutput(options, preview, () => discardLines("would discard", preview));
 }
 
@@ -136,7 +134,7 @@ async function readPreview(
   id: string,
   fromStep: string,
   options: ClientOptions,
-): Promise<RetryPreview | undefined> {
+): Promise<RetryPreview> {
   const task = await callTask<TaskJson>(options, id, "");
   return previewRetry(task, fromStep, (query) => callTask(options, id, `/steps${query}`));
 }

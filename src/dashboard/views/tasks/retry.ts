@@ -40,12 +40,10 @@ async function relativeLines({ id }: TaskJson): Promise<string[]> {
 
 async function repetitionOf(task: TaskJson, fromStep: string | undefined): Promise<Confirmation> {
   const {
-    discarded = [],
-    repeated = [],
+    discarded,
+    repeated,
     warning = discarded.length > 0 ? COMPENSATION_WARNING : "",
-  } = (await previewRetry(task, fromStep, (page) =>
-    call("GET", `tasks/${task.id}/steps${page}`),
-  )) ?? {};
+  } = await previewRetry(task, fromStep, (page) => call("GET", `tasks/${task.id}/steps${page}`));
   const intro =
     repeated.length > 0
       ? "These steps run again, followed by any that have not completed:"

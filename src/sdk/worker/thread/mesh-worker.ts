@@ -69,7 +69,6 @@ export interface MeshWorkerOptions {
    * still alive may report this process as dead.
    */
   readonly outlivesWitnesses?: boolean;
-  readonly mayIdle?: () => boolean;
 }
 
 type Availability = Pick<

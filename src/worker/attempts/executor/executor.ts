@@ -389,7 +389,6 @@ export interface ExecutorOptions extends HandlerOutput {
   readonly mayStart?: () => boolean;
   /** Called for each attempt that failed or that its place handed back, before it is reported. */
   readonly failed?: (assignment: TaskAssignment, result: FailedResult) => void;
-  readonly maxResultBytes?: () => number;
   /** Wall clock, milliseconds since the epoch. */
   readonly nowMs?: () => number;
 }
