@@ -1,5 +1,4 @@
 // What a worker asks about the mesh outside its stream: the version, and whether it can reach the leader directly.
-import { setTimeout as sleep } from "node:timers/promises";
 import { type ChannelCredentials, Client } from "@grpc/grpc-js";
 import {
   ClusterServiceService,
@@ -9,18 +8,23 @@ import { MINIMUM_VERSION } from "../../../contract/input/mesh-versions.js";
 import { NODE_CHANNEL_OPTIONS } from "../../../rpc/transport/channel-options.js";
 
 const TIMEOUT_MS = 10_000;
-/** A mesh that is starting has yet to reach its version. */
-const VERSION_POLLS = { count: 50, intervalMs: 100 };
 
-/** Returns the mesh's version if it stays below the minimum. Uses the connection of `client`. */
-export async function findOldVersion(client: Client): Promise<number | undefined> {
-  for (let polls = 1; ; polls += 1) {
-    const cluster = await getCluster(client);
-    if (cluster === undefined || cluster.version >= MINIMUM_VERSION) return undefined;
-    if (polls === VERSION_POLLS.count)
-      return cluster.leaderAddress === "" ? undefined : cluster.version;
-    await sleep(VERSION_POLLS.intervalMs);
-  }
+/**
+ * Returns the mesh's version if it is below the minimum. Call it once the leader has granted a lease, because a new
+ * leader raises the version only just before that. Uses the connection of `client`.
+ */
+export async function findOldVersion(
+  client: Client,
+  channel: ChannelCredentials,
+): Promise<number | undefined> {
+  const own = await getCluster(client);
+  if (own === undefined || own.version >= MINIMUM_VERSION) return undefined;
+  // A follower may still be catching up.
+  const isLeader = own.leaderId === own.nodeId;
+  const leader = isLeader ? own : await askForCluster(own.leaderAddress, channel);
+  return leader?.nodeId === own.leaderId && leader.version < MINIMUM_VERSION
+    ? leader.version
+    : undefined;
 }
 
 /** Returns the leader's address, unless `node` is the leader, or that address is firewalled or leads elsewhere. */

@@ -367,7 +367,7 @@ export class MeshWorker {
     const { workerId, nodes } = this.#pendingWelcome;
     this.#pendingWelcome = undefined;
     const stream = this.#group.streamOf(this.#member);
-    void stream?.versionCheck?.then(() => {
+    void stream?.checkVersion().then(() => {
       if (stream.members.has(this.#member))
         this.#options.application.send({ kind: "attached", workerId, nodes });
     });

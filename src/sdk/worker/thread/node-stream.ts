@@ -164,9 +164,9 @@ export class NodeStream {
     return this.#responseMs;
   }
 
-  /** Resolves once the members have been rejected, if the mesh is too old. Undefined before the first welcome. */
-  get versionCheck(): Promise<void> | undefined {
-    return this.#versionCheck;
+  /** Rejects the members if the mesh is too old. Only the first call checks, and it must follow a lease. */
+  checkVersion(): Promise<void> {
+    return (this.#versionCheck ??= this.#rejectIfTooOld());
   }
 
   get members(): ReadonlySet<StreamMember> {
@@ -368,7 +368,6 @@ export class NodeStream {
     connection.isWelcomed = channel.isWelcomed = true;
     connection.smallAssignments = 0;
     this.#leaseMs ||= longLeaseMs;
-    this.#versionCheck ??= this.#checkVersion(connection.client);
     if (shared && !stream.isShared) {
       stream.isShared = true;
       for (const member of this.#members)
@@ -377,8 +376,10 @@ export class NodeStream {
     if (this.#members.has(channel.worker)) channel.worker.onWelcome(welcome, channel);
   }
 
-  async #checkVersion(client: Client): Promise<void> {
-    const version = await findOldVersion(client).catch(() => undefined);
+  async #rejectIfTooOld(): Promise<void> {
+    const { channel = credentials.createInsecure() } = this.#options;
+    const client = this.#connection?.client;
+    const version = client && (await findOldVersion(client, channel).catch(() => undefined));
     if (version === undefined) return;
     for (const member of this.#members) this.#reject(member, meshTooOldMessage(version));
   }

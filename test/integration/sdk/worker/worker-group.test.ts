@@ -23,15 +23,15 @@ import { createWorker } from "../../../../src/sdk/worker/index.js";
 import { waitFor } from "../../../support/wait-for.js";
 
 const WELCOME = { ...WorkerWelcome.decode(new Uint8Array()), leaseMs: 60_000, shared: true };
-const CLUSTER = { ...GetClusterResponse.decode(new Uint8Array()), leaderAddress: "n1:50051" };
+const CLUSTER = { ...GetClusterResponse.decode(new Uint8Array()), nodeId: "n1", leaderId: "n1" };
 
 /** Starts a node that accepts every worker, and records the names on each stream. */
-async function startNode(version: () => number) {
+async function startNode(cluster: Partial<GetClusterResponse>) {
   const streams: string[][] = [];
   const server = new Server();
   server.addService(ClusterServiceService, {
     getCluster: (_: unknown, respond: sendUnaryData<GetClusterResponse>) =>
-      respond(null, { ...CLUSTER, version: version() }),
+      respond(null, { ...CLUSTER, ...cluster }),
   });
   server.addService(ExternalWorkerServiceService, {
     work: (stream: ServerDuplexStream<WorkRequest, WorkResponse>) => {
@@ -67,7 +67,7 @@ function startWorker(nodes: string): Promise<void> {
 }
 
 test("the workers of a group share one stream", async () => {
-  const { address, streams } = await startNode(() => MINIMUM_VERSION);
+  const { address, streams } = await startNode({ version: MINIMUM_VERSION });
   const group = new WorkerGroup({
     directory: { records: () => [{ id: "n1", address }], formation: undefined },
     channel: undefined,
@@ -89,13 +89,15 @@ test("the workers of a group share one stream", async () => {
   expect(streams.at(-1)).toEqual(["a", "b", "c"]);
 });
 
-test("a worker rejects a mesh below the minimum version, unless it is only starting", async () => {
-  let queries = 0;
-  const starting = await startNode(() => ((queries += 1) > 3 ? MINIMUM_VERSION : 1));
-  const old = await startNode(() => MINIMUM_VERSION - 1);
+test("a worker rejects a mesh below the minimum version, but not a follower that is catching up", async () => {
+  const old = await startNode({ version: MINIMUM_VERSION - 1 });
+  const current = await startNode({ version: MINIMUM_VERSION });
+  const startBehind = async ({ address: leaderAddress }: { address: string }) =>
+    startWorker((await startNode({ version: 1, nodeId: "n2", leaderAddress })).address);
 
   await Promise.all([
-    startWorker(starting.address),
+    startBehind(current),
+    expect(startBehind(old)).rejects.toThrow("upgrade and start every node"),
     expect(startWorker(old.address)).rejects.toThrow("upgrade and start every node"),
   ]);
 }, 30_000);
