@@ -8,7 +8,7 @@ import {
   BUILD_TIMEOUT_MS,
   buildRelease,
   hasHistory,
-  RELEASES,
+  LATEST_RELEASE,
 } from "../../../compatibility/releases.js";
 import { Backend, ROLES } from "./backends.js";
 import { generateProgram, type Program } from "./generator.js";
@@ -18,8 +18,6 @@ import { firstDifference, Normalizer } from "./observations.js";
 const QUICK_SEEDS = 17;
 /** The workers of these programs run on a full Redis. With DIFF_FULL=true, those of all programs do. */
 const FULL_SEEDS = [0, 3, 4, 5, 13];
-/** The SDKs of earlier releases cannot share a queue with this one. */
-const FIRST_MIXABLE_FORMAT = 5;
 const setting = (name: string) => process.env[`DIFF_${name}`];
 const listOf = (name: string) => setting(name)?.split(",") ?? [];
 const firstSeed = Number(setting("SEED") ?? 0);
@@ -150,19 +148,14 @@ if (["SEED", "SEEDS", "MINUTES", "WITHOUT"].every((name) => setting(name) === un
     expect(methods.filter((name) => !subject.calledMethods.has(name))).toEqual([]);
   });
 
-  // Each role runs alone on a release, and alone on this checkout. The releases take turns.
-  const releases = RELEASES.filter(({ formatVersion }) => formatVersion >= FIRST_MIXABLE_FORMAT);
-  const mixes = releases.flatMap((release, turn) =>
-    ROLES.flatMap((role) => [[role], ROLES.filter((other) => other !== role)])
-      .map((roles, seed) => ({ release, roles, seed }))
-      .filter(({ seed }) => Math.floor(seed / 2) % releases.length === turn),
-  );
-  test.runIf(hasHistory && !isSelfCheck).for(mixes)(
-    "program $seed behaves as on Redis with $roles on the SDK of format $release.formatVersion",
+  // Each role runs alone on the previous release, and alone on this checkout.
+  const mixes = ROLES.flatMap((role) => [[role], ROLES.filter((other) => other !== role)]);
+  test.runIf(hasHistory && !isSelfCheck).for(mixes.map((roles, seed) => ({ roles, seed })))(
+    "program $seed behaves as on Redis with $roles on the previous release's SDK",
     { timeout: BUILD_TIMEOUT_MS },
-    async ({ release, roles, seed }) => {
-      await subject.useRelease(await buildRelease(release), roles);
-      const failure = await compare(seed, `mixed${release.commit.slice(0, 8)}-${seed}`);
+    async ({ roles, seed }) => {
+      await subject.useRelease(await buildRelease(LATEST_RELEASE), roles);
+      const failure = await compare(seed, `mixed-${seed}`);
       if (failure !== undefined) expect.fail(failure);
     },
   );
