@@ -173,7 +173,7 @@ function jobOf(id: string, hash: Hash): JobJson {
 }
 
 /** A repeatable job of BullMQ 5 keeps its data and options, and sometimes its whole rule, only in its next job. */
-export function schedulerOf(stored: StoredScheduler, next: JobRecord | undefined): Scheduler {
+function schedulerOf(stored: StoredScheduler, next: JobRecord | undefined): Scheduler {
   const hash = hashOf(stored.hash);
   const { repeat: nextRepeat, ...nextOptions } = (next?.job.opts ?? {}) as Record<string, unknown>;
   const isLegacy = hash["ic"] === undefined;

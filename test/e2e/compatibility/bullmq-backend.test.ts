@@ -12,7 +12,7 @@ test("workers convert the jobs of format 4, and a child that had failed can be r
   const stored = contents.log.jobs as StoredJobs;
   const { parents, children } = stored.names;
   const [first, second] = [1, 2].map(() => new Application(mesh, bullmq, backend));
-  onTestFinished(async () => void (await Promise.all([first.close(), second.close()])));
+  for (const application of [first, second]) onTestFinished(() => application.close());
 
   let finished = 0;
   for (const application of [first, second]) {
