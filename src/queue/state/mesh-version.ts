@@ -6,11 +6,11 @@ import type { VersionRecord } from "../../gen/mesh/v1/snapshot.js";
 
 /**
  * The latest version that this release supports. Increment it for any change to the log, snapshots, Redis or
- * the wire format that an older release would misread, and gate the change on `MeshVersion.active`.
+ * the wire format that the previous release would misread, and gate the change on `MeshVersion.active`.
  */
 export const SUPPORTED_VERSION = 9;
-/** The version of a mesh that has activated none, and of a node that reports none. */
-export const FIRST_VERSION = 1;
+/** The version of a mesh that has activated none. */
+const FIRST_VERSION = 1;
 
 /** The log or a snapshot has a later version than this release supports. The node must be upgraded. */
 export class VersionTooNew extends Error {
