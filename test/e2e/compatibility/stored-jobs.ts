@@ -6,7 +6,7 @@ import type { FlowJob, JobType, Queue } from "bullmq";
 import { expect } from "vitest";
 import type * as backend from "../../../src/sdk/bullmq/index.js";
 import { Application } from "./bullmq-application.js";
-import type { MixedMesh } from "./mixed-mesh.js";
+import { type MixedMesh, WAIT_TIMEOUT_MS } from "./mixed-mesh.js";
 
 const HOUR_MS = 3_600_000;
 const STATES: JobType[] = [
@@ -70,7 +70,7 @@ export async function expectOutcomes(
     return [id, job.returnvalue ?? job.failedReason.replace(/^child \S+ failed$/, "child failed")];
   };
   await expect
-    .poll(() => Promise.all(flows.map(outcomeOf)), { interval: 200 })
+    .poll(() => Promise.all(flows.map(outcomeOf)), { interval: 500, timeout: WAIT_TIMEOUT_MS })
     .toEqual(flows.map(({ id, outcome }) => [id, outcome]));
 }
 
