@@ -97,6 +97,8 @@ describe("wide and combining characters", () => {
 
   test("are truncated by terminal column and never split", () => {
     expect(table(typeColumns, types, 11)[1]).toBe("メール…  1");
+    expect(truncate(`a ${"b".repeat(9)}`, 6)).toBe("a bbb…");
+    expect(clipLine("██ abc", 4)).toBe("██ a");
     expect(truncate("👍🏽👍🏽👍🏽", 4)).toBe("👍🏽…");
     expect(clipLine("\u001b[31m送信\u001b[39mab", 3)).toBe("\u001b[31m送\u001b[39m");
   });
