@@ -153,7 +153,7 @@ async function pack({ folder }: MixedMesh, file: string, names: string[]): Promi
   mkdirSync(path.dirname(file), { recursive: true });
   const brotli = { params: { [constants.BROTLI_PARAM_LGWIN]: constants.BROTLI_MAX_WINDOW_BITS } };
   await create({ file, cwd: folder, portable: true, brotli }, names);
-  console.log(`${path.relative(".", file)}: ${statSync(file).size} bytes`);
+  process.stdout.write(`${path.relative(".", file)}: ${statSync(file).size} bytes\n`);
 }
 
 const release = RELEASES.find(({ formatVersion }) => String(formatVersion) === process.argv[2]);

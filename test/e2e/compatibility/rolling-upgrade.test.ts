@@ -90,7 +90,7 @@ function startApplications(mesh: MixedMesh, oldBuild: string, python: string): S
 /** Submits and reads tasks through the gateway, without retries. Returns a function that stops and lists the failures. */
 function keepCalling(http: MeshHttp): () => Promise<unknown[]> {
   const failures: unknown[] = [];
-  let isStopped = false;
+  const stopped = new AbortController();
   const callOnce = async (): Promise<void> => {
     const task = { type: "process", data: 1, queue: "http" };
     const submitted = await http.call<TaskView>("POST", "/tasks", task);
@@ -99,15 +99,14 @@ function keepCalling(http: MeshHttp): () => Promise<unknown[]> {
     if (last.status !== 200) failures.push(last.body);
   };
   const calling = (async () => {
-    // oxlint-disable-next-line no-unmodified-loop-condition -- `stop` sets it
-    while (!isStopped) {
+    while (!stopped.signal.aborted) {
       await callOnce().catch((error: unknown) => failures.push(error));
       await sleep(CALL_INTERVAL_MS);
     }
     return failures;
   })();
   const stop = (): Promise<unknown[]> => {
-    isStopped = true;
+    stopped.abort();
     return calling;
   };
   onTestFinished(() => void stop());
