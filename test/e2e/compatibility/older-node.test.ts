@@ -1,7 +1,10 @@
 // Tests the response to a node that is older than the latest release.
 import { credentials } from "@grpc/grpc-js";
 import { expect, onTestFinished, test } from "vitest";
-import { type JoinMeshResponse, MembershipServiceClient } from "../../../src/gen/mesh/v1/membership_service.js";
+import {
+  type JoinMeshResponse,
+  MembershipServiceClient,
+} from "../../../src/gen/mesh/v1/membership_service.js";
 import { buildCli, packageRoot } from "../../support/built-cli.js";
 import { MixedMesh } from "./mixed-mesh.js";
 import { LATEST_RELEASE } from "./releases.js";
