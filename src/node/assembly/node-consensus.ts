@@ -42,6 +42,7 @@ import { createFitness, type Fitness } from "./node-fitness.js";
 import { createLogTime } from "./node-log-time.js";
 import type { NodeParts } from "./node-parts.js";
 import type { EventReporter } from "./event-log-wiring.js";
+import { requireNoRetiredNode } from "./other-processes.js";
 import { VersionActivator } from "../context/version-activator.js";
 
 /**
@@ -119,14 +120,7 @@ export function createConsensus(
   });
   const electionTimeoutMs = config.raft.electionTicks * config.raft.tickMs;
   stalls.onStall(electionTimeoutMs / STALL_THRESHOLD_DIVISOR, () => sessions.markUnconfirmed());
-  const versions: VersionActivator = new VersionActivator({
-    ...{ raft, machine, logger },
-    leader: () => leadership.leader,
-    startClock: () => {
-      logTime.clock.startLeading();
-      return now();
-    },
-  });
+  const versions = createVersions(parts, { raft, machine, logTime }, () => leadership.leader);
   const leadership: LeadershipTracker = new LeadershipTracker({
     ...{ raft, sessions, versions, addressOf, logger },
     emptyCommand: () => CommandBatch.encode({ atMs: now(), commands: [] }).finish(),
@@ -170,6 +164,25 @@ function createMachine({ logger, storage, redis }: NodeParts): QueueMachine {
   machine.cacheDefinitionsFrom(recentEntriesStart(storage));
   redis.types = machine.types;
   return machine;
+}
+
+function createVersions(
+  { registry, access, logger }: NodeParts,
+  { raft, machine, logTime }: Pick<Consensus, "raft" | "machine" | "logTime">,
+  leader: () => QueueLeader | undefined,
+): VersionActivator {
+  return new VersionActivator({
+    ...{ raft, machine, leader, logger },
+    startClock: () => {
+      logTime.clock.startLeading();
+      return logTime.clock.now();
+    },
+    // Such a node may have started after this one. The error ends the process.
+    checkPeers: async () => {
+      await registry.watch.refresh();
+      await requireNoRetiredNode(registry.watch.records(), access.channel());
+    },
+  });
 }
 
 function createRestore(

@@ -105,7 +105,7 @@ export class LeadershipTracker implements LeadershipView {
       const { versions } = this.#options;
       // The leader then opens at the entry that activates the version.
       while (isCurrent() && !versions.hasMinimum) {
-        if (versions.raiseToMinimum()) return;
+        if (await versions.raiseToMinimum()) return;
         await sleep(PROPOSAL_RETRY_MS, undefined, { ref: false });
       }
       if (!isCurrent()) return;

@@ -15,6 +15,8 @@ export interface VersionActivatorParts {
   readonly leader: () => Pick<QueueLeader, "workers" | "command"> | undefined;
   /** Starts the clock of a new log, and returns its time. */
   readonly startClock: () => number;
+  /** Rejects if a node is running that the minimum version would stop. */
+  readonly checkPeers: () => Promise<void>;
   readonly logger: Logger;
 }
 
@@ -31,9 +33,13 @@ export class VersionActivator {
     return this.#parts.machine.version.active >= MINIMUM_VERSION;
   }
 
-  /** Proposes the minimum version, or the latest for a new log. Returns false if Raft rejected the proposal. */
-  raiseToMinimum(): boolean {
-    const { raft, machine, startClock } = this.#parts;
+  /**
+   * Proposes the minimum version, or the latest for a new log. Returns false if Raft rejected the proposal.
+   * @throws what `checkPeers` does
+   */
+  async raiseToMinimum(): Promise<boolean> {
+    const { raft, machine, startClock, checkPeers } = this.#parts;
+    if (machine.lastAtMs !== 0) await checkPeers();
     // The queue leader takes the time of the last entry as the end of the previous term.
     const [version, atMs] =
       machine.lastAtMs === 0

@@ -11,7 +11,10 @@ import { emptyMembership } from "../../../../src/raft/index.js";
 import { NOW_MS } from "../../../support/queue-fixtures.js";
 
 /** A leader of n1 and n2. `speaks` is the latest version that n2 supports, or undefined if it has not attached. */
-function setUp({ active = MINIMUM_VERSION, lastAtMs = NOW_MS }, speaks?: number) {
+function setUp(
+  { active = MINIMUM_VERSION, lastAtMs = NOW_MS, checkPeers = () => Promise.resolve() },
+  speaks?: number,
+) {
   const command = vi.fn(() => Promise.resolve(1));
   const workers = new Map([["n1", { connected: true, hello: { speaks: SUPPORTED_VERSION } }]]);
   if (speaks !== undefined) workers.set("n2", { connected: true, hello: { speaks } });
@@ -28,6 +31,7 @@ function setUp({ active = MINIMUM_VERSION, lastAtMs = NOW_MS }, speaks?: number)
     machine: { version, lastAtMs },
     leader: () => ({ command, workers }),
     startClock: () => NOW_MS,
+    checkPeers,
     logger: pino({ level: "silent" }),
   } as unknown as VersionActivatorParts);
   return { activator, command, version };
@@ -36,13 +40,25 @@ function setUp({ active = MINIMUM_VERSION, lastAtMs = NOW_MS }, speaks?: number)
 test.each([
   { log: "a new", lastAtMs: 0, raised: SUPPORTED_VERSION },
   { log: "an old", lastAtMs: NOW_MS, raised: MINIMUM_VERSION },
-])("$log log is raised to version $raised before its leader serves", ({ lastAtMs, raised }) => {
-  const { activator, version } = setUp({ active: 1, lastAtMs });
-  expect(activator.hasMinimum).toBe(false);
+])(
+  "$log log is raised to version $raised before its leader serves",
+  async ({ lastAtMs, raised }) => {
+    const { activator, version } = setUp({ active: 1, lastAtMs });
+    expect(activator.hasMinimum).toBe(false);
 
-  expect(activator.raiseToMinimum()).toBe(true);
+    expect(await activator.raiseToMinimum()).toBe(true);
 
-  expect([version.active, activator.hasMinimum]).toEqual([raised, true]);
+    expect([version.active, activator.hasMinimum]).toEqual([raised, true]);
+  },
+);
+
+test("an old log keeps its version while a node of a retired release is running", async () => {
+  const checkPeers = () => Promise.reject(new Error("n2 runs taskmesh 0.5.0"));
+  const { activator, version } = setUp({ active: 7, checkPeers });
+
+  await expect(activator.raiseToMinimum()).rejects.toThrow("n2 runs");
+
+  expect(version.active).toBe(7);
 });
 
 test("the latest version that all members support is activated once", () => {
