@@ -23,7 +23,7 @@ from taskmesh.transport.delivery import Delivery, current_delivery
 from taskmesh.transport.writes import outcomes_of
 
 WAIT_SECONDS = 30
-OUTDATED = "requires mesh version 8, but the mesh has version 7: upgrade and start every node"
+OUTDATED = "but the mesh has version 7: upgrade and start every node"
 
 Connect = Callable[..., Connection]
 
@@ -382,14 +382,16 @@ def test_nothing_is_sent_to_an_outdated_mesh(leader: Leader, connect: Connect) -
     assert (raised.value.code, leader.calls) == ("not_upgraded", [])
 
 
-def test_a_worker_reports_an_outdated_mesh(
+def test_a_worker_reports_an_outdated_mesh_once(
     leader: Leader, caplog: pytest.LogCaptureFixture
 ) -> None:
     leader.version = 7
     with closing(App(leader.address)) as app:
         consumer = Consumer(app, ["default"], print, print)
-        eventually("the worker logs the reason", lambda: OUTDATED in caplog.text)
+        eventually("the worker has tried repeatedly", lambda: leader.cluster_queries >= 5)
         consumer.stop()
+
+    assert caplog.text.count(OUTDATED) == 1
 
 
 def test_a_node_that_omits_its_time_leaves_the_local_clock(

@@ -16,5 +16,6 @@ def version_error(cluster: GetClusterResponse) -> UnavailableError:
         message = "no leader with a quorum was found in time"
         return UnavailableError("no_leader", message, retry_after=1.0)
     found = f"the mesh has version {cluster.version}"
-    message = f"this client requires mesh version {MINIMUM_VERSION}, but {found}: {UPGRADE}"
+    needed = f"mesh version {MINIMUM_VERSION} (taskmesh 0.6.0)"
+    message = f"this client requires {needed}, but {found}: {UPGRADE}"
     return UnavailableError("not_upgraded", message, retry_after=1.0)

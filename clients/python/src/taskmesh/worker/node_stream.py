@@ -159,6 +159,8 @@ class NodeStream:
         self._open_stream: StreamState | None = None
         #: Streams that have failed since one last made progress.
         self._failures = 0
+        #: By node, since a stream last worked.
+        self._logged_reasons: dict[str, str] = {}
         #: Nodes abandoned as unresponsive since the last stable stream.
         self._timeouts = 0
         #: From the latest welcome.
@@ -200,7 +202,9 @@ class NodeStream:
             reason = self._channels.handshakes.problem_of([address]) or reason
             if self._short_lease_seconds is None:
                 reason = self._channels.with_hint(reason)
-            logger.warning("disconnected from node %s, trying the next: %s", address, reason)
+            if self._logged_reasons.get(address) != reason:
+                self._logged_reasons[address] = reason
+                logger.warning("disconnected from node %s, trying the next: %s", address, reason)
             self._failures += 1
             if self._failures >= len(self.nodes):
                 self.nodes = list(dict.fromkeys([*self.nodes, *known_members(self._seeds)]))
@@ -348,6 +352,7 @@ class NodeStream:
         if kind in ("assignments", "endings") or (kind == "lease" and age > PROGRESS_AFTER_SECONDS):
             stream.has_progressed = True
             self._failures = 0
+            self._logged_reasons.clear()
         if kind == "incoming_bytes":
             stream.incoming_bytes = message.incoming_bytes
         elif kind == "assignments" and stream.incoming_bytes > 0:
