@@ -15,7 +15,7 @@ import {
 import { dirname, join, relative, sep } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { startProgressLine } from "./progress-line.mjs";
-import { describeHolder, waitForLock } from "./process-lock.mjs";
+import { waitForLock } from "./process-lock.mjs";
 import { runTool } from "./run-tool.mjs";
 
 /** Folder of the package. */
@@ -53,9 +53,9 @@ export async function setup() {
     );
   }
   if (!steps.some((step) => step.isMissing())) return;
-  const lock = await waitForLock(join(packageRoot, "dist"), ".setup", (conflict) =>
+  const lock = await waitForLock(join(packageRoot, "dist"), ".setup", (pid) =>
     console.error(
-      `taskmesh: another process (${describeHolder(conflict)}) is setting this clone up; waiting for it`,
+      `taskmesh: another process (pid ${pid}) is setting this clone up; waiting for it`,
     ),
   );
   try {

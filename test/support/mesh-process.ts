@@ -1,6 +1,6 @@
 // Runs the built `taskmesh up` as a child process, with its own ports, data folder and Redis.
 import { type ChildProcess, spawn } from "node:child_process";
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { withTokenHeader } from "../../src/security/access/token-header.js";
@@ -212,15 +212,6 @@ export class MeshProcess {
     if (exit === undefined) throw new Error("up is not running");
     process.kill(this.pid, signal);
     return exit;
-  }
-
-  /** Lock files of the data folder and of the nodes below it. */
-  locks(): string[] {
-    // The files for kernel locks are not listed, because they remain after exit and do not hold a lock by
-    // themselves.
-    return readdirSync(this.dataDir, { recursive: true, encoding: "utf8" }).filter((name) =>
-      /^lock-|\.lock$/.test(path.basename(name)),
-    );
   }
 
   /** Stops all processes, killing them if necessary, and removes the folder. */

@@ -40,7 +40,6 @@ export async function runUntilStopped({
   ports,
   onReady,
 }: ForegroundOptions): Promise<void> {
-  const { dataDir } = config.nodes;
   const lock = await claimDataDirectory(config, command, report);
   await checkPorts(ports, report);
   // Keep the text short, because the children's output overwrites it.
@@ -49,12 +48,10 @@ export async function runUntilStopped({
     launcher.kill();
     process.exit(1);
   });
-  void lock.lost.then(() => {
-    // The other process has its own Redis, which writes to the same files.
+  lock.lost.addEventListener("abort", () => {
+    // Another launcher could start its own Redis on the same files.
     launcher.kill();
-    printError(
-      `taskmesh: another process took over the data directory ${dataDir} while this one was stalled`,
-    );
+    printError(`taskmesh: ${(lock.lost.reason as Error).message}`);
     process.exit(1);
   });
   try {

@@ -2,7 +2,7 @@
 import { mkdirSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { describeHolder, type Lock, tryLock } from "../../bootstrap/process-lock.mjs";
+import { DirectoryLock, lockDirectory } from "../../lock/directory-lock.js";
 import { isAlive, startTimeOf } from "../../lock/holder.mjs";
 import { ignoreInGit, makePrivateFolder } from "../../platform/config/data-directory.js";
 import type { Config } from "../../platform/config/schema.js";
@@ -15,9 +15,9 @@ export async function claimDataDirectory(
   config: Config,
   command: string,
   report: (line: string) => void,
-): Promise<Lock> {
+): Promise<DirectoryLock> {
   const { dataDir } = config.nodes;
-  const lock = await lockDataFolder(dataDir, command);
+  const lock = lockDataFolder(dataDir, command);
   // The lock leaves a file behind, even if no node starts.
   ignoreInGit(dataDir);
   for (const name of dataFoldersOf(config)) makePrivateFolder(path.join(dataDir, name));
@@ -31,21 +31,24 @@ function dataFoldersOf(config: Config): readonly string[] {
   return endpointOf(config) === undefined ? ["nodes", "redis"] : ["nodes"];
 }
 
-async function lockDataFolder(folder: string, command: string): Promise<Lock> {
-  let lockResult: Awaited<ReturnType<typeof tryLock>>;
+function lockDataFolder(folder: string, command: string): DirectoryLock {
+  let lockResult: ReturnType<typeof lockDirectory>;
   try {
     mkdirSync(folder, { recursive: true, mode: 0o700 });
-    lockResult = await tryLock(folder, "up");
+    lockResult = lockDirectory(
+      path.join(folder, "up.kernel-lock"),
+      () => new Error(`the lock file in the data directory ${folder} was removed`),
+    );
   } catch (error) {
     const reason = errorCodeOf(error);
     throw new ExitError(
       `the data directory ${folder} cannot be written (${reason}); choose another with --data or TASKMESH_DATA`,
     );
   }
-  if (lockResult.kind === "taken") return lockResult.lock;
+  if (lockResult instanceof DirectoryLock) return lockResult;
   throw new ExitError(
     `the data directory ${folder} is in use by another "taskmesh ${command}" ` +
-      `(${describeHolder(lockResult.by)}); stop it, or choose another with --data or ` +
+      `(${lockResult.holder}); stop it, or choose another with --data or ` +
       "TASKMESH_DATA",
   );
 }

@@ -32,13 +32,12 @@ export class StateLost extends Error {
   }
 }
 
-/** Thrown on open if a live process, on any host, is using the directory. */
+/** Thrown on open if another process is using the directory. */
 export class DataFolderLocked extends Error {
   override readonly name = "DataFolderLocked";
 
   constructor(
     readonly dir: string,
-    readonly pid: number,
     /** A human-readable description of the process. */
     readonly holder: string,
   ) {
@@ -46,17 +45,13 @@ export class DataFolderLocked extends Error {
   }
 }
 
-/**
- * The directory lock was removed, or another process took it while this one was stalled. Nothing has been
- * written since, and nothing may be.
- */
+/** The lock file was removed. Nothing has been written since, and nothing may be. */
 export class DataFolderLost extends Error {
   override readonly name = "DataFolderLost";
 
   constructor(readonly dir: string) {
     super(
-      `lost the lock on ${dir}: another process took it while this one was stalled, or ` +
-        "the lock file was removed. Nothing has been written since; restart the node with " +
+      `lost the lock on ${dir}: the lock file was removed. Nothing has been written since; restart the node with ` +
         "its own data directory",
     );
   }

@@ -9,8 +9,7 @@ import {
   DataFolderLost,
 } from "./errors.js";
 import { type FileSystem, nodeFileSystem, type OpenFile } from "./file-system.js";
-import { DirectoryLock, lockDirectory, type LockFormat } from "../../lock/directory-lock.mjs";
-import { describePid } from "../../lock/holder.mjs";
+import { DirectoryLock, lockDirectory } from "../../lock/directory-lock.js";
 import { readIdentity } from "./identity.js";
 import { isLogUnused, openLog } from "./log-recovery.js";
 import { sequenceOf } from "./segment.js";
@@ -26,8 +25,6 @@ export interface RaftStorageOptions {
   readonly cacheBytes?: number;
   /** Default: the real file system. */
   readonly files?: FileSystem;
-  /** Default true. Tests set it to false to simulate a volume without kernel locks. */
-  readonly useKernelLock?: boolean;
   /** Called with the duration and size of each log sync. */
   readonly onSync?: SyncListener | undefined;
 }
@@ -37,7 +34,6 @@ const DEFAULT_SEGMENT_BYTES = 16 * MIB;
 const DEFAULT_CACHE_BYTES = 32 * MIB;
 /** Offsets are stored in 32 bits, and a segment may exceed its size by one batch. */
 const MAX_SEGMENT_BYTES = 1024 * MIB;
-const LOCK_FORMAT: LockFormat = { kernelFile: "lock", prefix: "lock-", idBytes: 8, suffix: "" };
 
 /**
  * Opens a data directory exclusively, truncates writes that a crash interrupted and verifies the rest. The
@@ -52,7 +48,7 @@ export async function openRaftStorage(options: RaftStorageOptions): Promise<Raft
   let snapshots: SnapshotStore | undefined;
   try {
     await files.createDirectory(dir);
-    lock = await lockDataDirectory(dir, options.useKernelLock);
+    lock = lockDataDirectory(dir);
     const locked = lockedFiles(files, lock);
     const timed = onSync === undefined ? locked : timedFiles(locked, onSync);
     const context = { dir, files: timed, segmentBytes, cacheBytes };
@@ -65,39 +61,30 @@ export async function openRaftStorage(options: RaftStorageOptions): Promise<Raft
     return new RaftStorage(context, lock, snapshots, contents);
   } catch (error) {
     await snapshots?.close();
-    lock?.abandon();
+    lock?.release();
     throw errorCode(error) === undefined ? error : new StorageFailure(dir, error);
   }
 }
 
-/** Ensures that only one process, on any host, uses the directory. The lock reports its loss with DataFolderLost. */
-async function lockDataDirectory(dir: string, useKernelLock?: boolean): Promise<DirectoryLock> {
-  const lostError = (): Error => new DataFolderLost(dir);
-  const outcome = await lockDirectory({ dir, format: LOCK_FORMAT, lostError, useKernelLock });
+/** Ensures that only one process uses the directory. The lock reports its loss with DataFolderLost. */
+function lockDataDirectory(dir: string): DirectoryLock {
+  const outcome = lockDirectory(path.join(dir, "lock"), () => new DataFolderLost(dir));
   if (outcome instanceof DirectoryLock) return outcome;
-  const { pid, holder } = outcome;
-  const owner = holder === undefined ? "another process" : `process ${describePid(holder)}`;
-  throw new DataFolderLocked(dir, pid, owner);
+  throw new DataFolderLocked(dir, outcome.holder);
 }
 
-// Wraps the file system to verify the directory lock before each change and after each sync.
+// Wraps the file system to verify the directory lock before each change.
 
 /** Once the lock is lost, everything except reads rejects with DataFolderLost. */
 function lockedFiles(files: FileSystem, lock: DirectoryLock): FileSystem {
   const withLock = async <Result>(change: () => Promise<Result>): Promise<Result> => {
-    const pendingCheck = lock.check();
-    if (pendingCheck !== undefined) await pendingCheck;
+    lock.check();
     return change();
   };
   const lockedFile = (file: OpenFile): OpenFile => ({
     sizeBytes: file.sizeBytes,
     write: (bytes, position) => withLock(() => file.write(bytes, position)),
-    sync: async () => {
-      await withLock(() => file.sync());
-      // Do not acknowledge a write unless the lock was held until it finished.
-      const pendingCheck = lock.checkTime();
-      if (pendingCheck !== undefined) await pendingCheck;
-    },
+    sync: () => withLock(() => file.sync()),
     truncate: (sizeBytes) => withLock(() => file.truncate(sizeBytes)),
     read: (into, position) => file.read(into, position),
     readSync: (into, position) => file.readSync(into, position),

@@ -15,7 +15,7 @@ import {
 } from "../core/index.js";
 import type { DurableLog, WriteOutcome } from "./durable-log.js";
 import { DataFolderLost, LogCorrupt, StorageClosed, StorageFailure } from "./errors.js";
-import type { DirectoryLock } from "../../lock/directory-lock.mjs";
+import type { DirectoryLock } from "../../lock/directory-lock.js";
 import { type StorageIdentity, type StoredIdentity, writeIdentity } from "./identity.js";
 import { createLog, NO_HARD_STATE, openLog } from "./log-recovery.js";
 import type { LogRecords } from "./record.js";
@@ -57,7 +57,7 @@ export class RaftStorage implements DurableLog {
     this.#contents = contents;
   }
 
-  /** Aborted with DataFolderLost once another process has taken the directory. */
+  /** Aborted with DataFolderLost once the lock file was removed. */
   get lost(): AbortSignal {
     return this.#lock.lost;
   }

@@ -1,6 +1,6 @@
 // End-to-end tests of `taskmesh up`: the mesh runs tasks, recovers from crashes and leaves no process behind.
 import type { ChildProcess } from "node:child_process";
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { afterEach, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
@@ -123,7 +123,6 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
     mesh.process.kill("SIGTERM");
     expect((await mesh.exited).code).toBe(0);
     expect(pids.filter(isRunning)).toEqual([]);
-    expect(readdirSync(dataDir).filter((name) => name.endsWith(".lock"))).toEqual([]);
   });
 
   test("rejects a data directory or port that is in use", async () => {
@@ -135,7 +134,7 @@ describe("taskmesh up", { timeout: 120_000 }, () => {
 
     expect(sameFolder).toMatchObject({ code: 1, stdout: "" });
     expect(sameFolder.stderr).toContain(
-      `is in use by another "taskmesh up" (pid ${mesh.process.pid})`,
+      `is in use by another "taskmesh up" (process ${mesh.process.pid} on host`,
     );
     const [firstPart = ""] = samePort.stderr.split(" (");
     const ownerSuffix = process.platform === "linux" ? " by pid " : "";
@@ -187,7 +186,6 @@ describe("taskmesh up with more than one startup group", { timeout: 180_000 }, (
 
     expect((await exited).code).toBe(0);
     expect(descendantPids.filter(isRunning)).toEqual([]);
-    expect(readdirSync(dataDir).filter((name) => name.endsWith(".lock"))).toEqual([]);
   });
 
   test("leaves no process behind when it is killed while its nodes load their code", async () => {

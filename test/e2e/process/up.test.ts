@@ -71,7 +71,6 @@ describe("stopping `up`", () => {
 
     expect(code).toBe(0);
     expect(descendants.filter(({ pid }) => isRunning(pid))).toEqual([]);
-    expect(mesh.locks()).toEqual([]);
     expect(await Promise.all(mesh.ports.map(isFree))).toEqual([true, true, true, true]);
   });
 

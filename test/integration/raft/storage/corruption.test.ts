@@ -1,7 +1,5 @@
 // Tests a data folder under crashes, corruption, disk failures and a second process.
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { appendFile, mkdir, readdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
+import { appendFile, readdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { expect, test } from "vitest";
 import {
@@ -14,7 +12,6 @@ import {
   StorageClosed,
   StorageFailure,
 } from "../../../../src/raft/index.js";
-import { ownHolder } from "../../../../src/lock/holder.mjs";
 import {
   allEntries,
   chunksOf,
@@ -290,33 +287,12 @@ test("a folder is locked until it is closed", async () => {
   const second = openRaftStorage({ dir });
 
   await expect(second).rejects.toBeInstanceOf(DataFolderLocked);
-  await expect(second).rejects.toMatchObject({ dir, pid: process.pid });
+  await expect(second).rejects.toMatchObject({
+    dir,
+    holder: expect.stringContaining(`process ${process.pid} `) as string,
+  });
   await storage.close();
   expect(await withStorage(dir, ({ identity }) => identity?.serverId)).toBe("a");
-});
-
-test("a lock is taken over if its process was killed or its pid was reused", async () => {
-  const dir = await newFolder();
-  await openNew(dir).then((storage) => storage.close());
-  const child = spawn(process.execPath, ["-e", "setInterval(() => {}, 1000)"]);
-  await once(child, "spawn");
-  const pid = child.pid ?? 0;
-  child.kill("SIGKILL");
-  await once(child, "exit");
-  await mkdir(dir, { recursive: true });
-  const staleHolder = { ...ownHolder(false), pid, startTime: "1" };
-  await writeFile(path.join(dir, `lock-${pid}-0123456789abcdef`), JSON.stringify(staleHolder));
-  const canDetectPidReuse = process.platform === "linux";
-  if (canDetectPidReuse) {
-    const name = `lock-${process.ppid}-0123456789abcdef`;
-    await writeFile(path.join(dir, name), JSON.stringify({ ...staleHolder, pid: process.ppid }));
-  }
-
-  await withStorage(dir, async () => {
-    const locks = (await readdir(dir)).filter((name) => name.startsWith("lock-"));
-    expect(locks).toHaveLength(1);
-    expect(locks[0]).toContain(`lock-${process.pid}-`);
-  });
 });
 
 test("at most one of several concurrent opens succeeds", async () => {

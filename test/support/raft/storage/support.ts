@@ -1,6 +1,6 @@
 // Shared fixtures for storage tests: temporary folders, entries, writes, and a file system that can fail at a
 // chosen step.
-import { cp, mkdtemp, readdir, rm } from "node:fs/promises";
+import { cp, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { crc32c } from "@node-rs/crc32";
@@ -57,13 +57,10 @@ export async function withStorage<Result>(
   }
 }
 
-/** Copies the folder as a crash would leave it, without lock files. */
+/** Copies the folder as a crash would leave it. */
 export async function crashCopy(dir: string): Promise<string> {
   const copy = await newFolder();
   await cp(dir, copy, { recursive: true });
-  for (const name of await readdir(copy)) {
-    if (name.startsWith("lock-")) await rm(path.join(copy, name));
-  }
   return copy;
 }
 
