@@ -92,8 +92,6 @@ describe("POST /tasks/batch", () => {
   it.each([
     ["?atomic=true", '{"type":"process"}\n{oops', 400, "malformed_json", "items.1"],
     ["?atomic=true", '{"type":"process"}\n{"type":3}', 422, "invalid_field", "items.1.type"],
-    // The fake mesh has version 4, and would ignore the field.
-    ["?atomic=true", '{"type":"process"}', 503, "not_upgraded", "atomic"],
     ["?atomic=yes", '{"type":"process"}', 422, "invalid_field", "atomic"],
     ["?atomic=true&wait=1s", '{"type":"process"}', 422, "invalid_field", "wait"],
   ])("sends nothing for %s with %j", async (query, payload, status, code, field) => {

@@ -20,7 +20,7 @@ import { waitFor } from "../../../support/wait-for.js";
 import { Application, waitForCounts } from "./application.js";
 
 const TIMEOUT_MS = 300_000;
-/** The memory limit of a node in deploy/kubernetes. */
+/** The memory that a node may use with these values. */
 const NODE_LIMIT_MB = 1_536;
 const TOO_LARGE = /the maximum is 16777216: store it elsewhere and use a reference/;
 

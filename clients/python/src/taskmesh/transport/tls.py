@@ -89,8 +89,11 @@ class Tls:
         return context
 
     def credentials(self) -> Any:
-        """The same as `grpc.ChannelCredentials`, for an application's own grpcio channels."""
-        import grpc
+        """The same as `grpc.ChannelCredentials`, for an application's own channels. Needs grpcio."""
+        try:
+            import grpc
+        except ImportError as error:
+            raise ImportError("Tls.credentials() needs grpcio: run pip install grpcio") from error
 
         key, certificate = (read(one) if one else None for one in (self.key, self.certificate))
         return grpc.ssl_channel_credentials(read(self.ca), key, certificate)
