@@ -4,11 +4,13 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { REDIS_FULL } from "../../../../src/contract/worker-protocol.js";
 import type { Writer } from "../../../../src/gen/mesh/v1/writer.js";
 import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
+import { toClientError } from "../../../../src/rpc/calls/client-errors.js";
 import { submissionOf } from "../../../../src/rpc/calls/submission.js";
 import { isReserveExhausted } from "../../../../src/rpc/calls/writer-scope.js";
 import { writerTracker } from "../../../../src/rpc/calls/writer-tracker.js";
 import { taskmeshBackend } from "../../../../src/sdk/bullmq/index.js";
 import { Session } from "../../../../src/sdk/bullmq/session.js";
+import { lazyConnection } from "../../../../src/sdk/client/connect.js";
 import { type Client, connect } from "../../../../src/sdk/client/index.js";
 import type * as WorkerSdk from "../../../../src/sdk/worker/index.js";
 import type { TaskHandler } from "../../../../src/worker/attempts/handler.js";
@@ -272,9 +274,15 @@ test("a token cannot name an attempt outside its queues", async () => {
 
   const scoped = session(mailToken);
   const task = submissionOf("unhandled", "1", { queue: "mail" });
+  const connection = lazyConnection({ ...options, token: mailToken });
+  onTestFinished(connection.stop);
+  const submit = (request: typeof task) =>
+    connection.mesh.submit(request).catch((error: unknown) => {
+      throw toClientError(error);
+    });
   const writes: ((writer: Writer) => Promise<unknown>)[] = [
-    (writer) => scoped.submit({ ...task, writer }),
-    ({ taskId, fence }) => scoped.submit({ ...task, parent: taskId, parentFence: fence }),
+    (writer) => submit({ ...task, writer }),
+    ({ taskId, fence }) => submit({ ...task, parent: taskId, parentFence: fence }),
     (writer) => scoped.call("sendEvent", { id, name: "go", value: "1", writer }),
     (writer) => scoped.change("editTask", { id, data: "2", writer }),
     (writer) => scoped.transact(submitting("mail", writer), false),
