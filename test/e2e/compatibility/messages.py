@@ -7,8 +7,9 @@ import json
 import os
 import sys
 
-import taskmesh.celery  # noqa: F401
 from celery import Celery
+
+import taskmesh.celery  # noqa: F401
 
 PREFIX = os.environ["PREFIX"]
 

@@ -85,8 +85,8 @@ describe("packages", () => {
       (name) => !new RegExp(`(from|import\\(|import|require\\() ?"${name}(/[^"]*)?"`).test(text),
     );
 
-    // Pinned for Fastify: later versions depend on cookie 2, which requires Node.js 22.
-    expect(unused).toEqual(["light-my-request"]);
+    // The first is loaded by path. The second is pinned for Fastify: later versions need Node.js 22 for cookie 2.
+    expect(unused).toEqual(["fs-native-extensions", "light-my-request"]);
   });
 
   test("every one has an integrity hash", () => {

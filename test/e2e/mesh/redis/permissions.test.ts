@@ -42,8 +42,7 @@ meshTest(
       const denied = (await mesh.redis.withClient((redis) =>
         redis.call("ACL", "LOG"),
       )) as unknown[][];
-      // It is optional: ledger.lua falls back to ZSCORE.
-      expect(denied.map((entry) => entry[entry.indexOf("object") + 1])).toEqual(["zmscore"]);
+      expect(denied.map((entry) => entry[entry.indexOf("object") + 1])).toEqual([]);
     } finally {
       events.close();
     }
