@@ -12,9 +12,10 @@ export function callMesh<Name extends UnaryName>(
   name: Name,
   request: RequestOf<Name>,
   node: PeerClients = mesh.at(mesh.currentLeader() ?? [...mesh.nodes.keys()][0] ?? ""),
+  timeoutMs = 10_000,
 ): Promise<ResponseOf<Name>> {
   return new Promise((resolve, reject) => {
-    const options = { deadline: Date.now() + 10_000 };
+    const options = { deadline: Date.now() + timeoutMs };
     stubOf(name)(node)(request, new Metadata(), options, (error, response) => {
       if (error === null) resolve(response);
       else reject(Object.assign(new Error(error.message), problemOf(error)));

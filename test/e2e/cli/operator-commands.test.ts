@@ -48,7 +48,10 @@ function respond(line: string, requests: readonly RecordedRequest[]): readonly [
   }
   if (line.startsWith("GET /dead-letters")) return [200, page];
   if (line === "POST /dead-letters/retry") {
-    return [200, isFirst ? { ids: ["a", "b"], more: true } : { ids: ["c"], more: false }];
+    return [
+      200,
+      isFirst ? { ids: ["a", "b"], more: true, nextCursor: "abc" } : { ids: ["c"], more: false },
+    ];
   }
   if (line === "DELETE /dead-letters") return [200, { ids: ["a"], more: false }];
   if (line === "DELETE /tasks/01TASK") return [200, { id: "01TASK", status: "cancelled" }];

@@ -22,12 +22,16 @@ const readShippedFile = (file: string): string =>
   readFileSync(path.join(packageRoot, "deploy/prometheus", file), "utf8");
 
 async function startPrometheus(folder: string, token: string): Promise<void> {
+  const gateway = new URL(mesh.http.url).host;
   const config = readShippedFile("production.yml")
-    .replaceAll("gateway.taskmesh:443", new URL(mesh.http.url).host)
+    .replace(/targets: \[.*\]/, `targets: ["${gateway}"]`)
+    .replace(/https:\/\/[^/]+/, `https://${gateway}`)
     .replaceAll(/(server_name: \w+)\.taskmesh/g, `$1.${mesh.config.mesh}`)
     .replaceAll("/etc/taskmesh", folder)
     .replaceAll("client-prometheus", "client")
     .replaceAll("10s", "1s");
+  // Prometheus must not call the example's addresses.
+  expect(config.match(/[\w.-]+:\d+/g)).toEqual([gateway, gateway]);
   const rules = readShippedFile("taskmesh.rules.yml")
     .replaceAll(/for: \d+m/g, "for: 1s")
     .replaceAll("[30s]", "[3s]");

@@ -158,8 +158,8 @@ describe("an unprivileged user behind a proxy", { timeout: TIMEOUT_MS }, () => {
 
     stop = await project.up("--nodes 1");
     await project.expectTasks(tasks);
-    const [, move = "false"] = /then run: (.*)/.exec((await stop()).stderr) ?? [];
-    await project.run(`${move} && npm ci`);
+    expect((await stop()).stderr).toContain("is inside node_modules, which a reinstall deletes");
+    await project.run("mv node_modules/taskmesh/.taskmesh . && npm ci");
     stop = await project.up("--nodes 1");
 
     await project.expectTasks(tasks);

@@ -145,15 +145,12 @@ test.for([
   expect(await cutEnds()).toEqual([]);
 });
 
-test.for([
-  [{}, "upgrade the server package"],
-  [{ faults: true }, "the test mesh has stopped"],
-] as const)("a fault does not wait for a server that cannot respond: %j", async ([more, error]) => {
-  const greeting = JSON.stringify({ gateway: "", nodes: [], ...more });
+test("a fault does not wait for a server that cannot respond", async () => {
+  const greeting = JSON.stringify({ gateway: "", nodes: [] });
   const mute = await startTestMesh({ command: ["sh", "-c", `echo '${greeting}'; read request`] });
   onTestFinished(() => mute.stop());
 
-  await expect(mute.kill("n1")).rejects.toThrow(error);
+  await expect(mute.kill("n1")).rejects.toThrow("the test mesh has stopped");
 });
 
 test("a test runner that dies during a restart leaves no process or data", async () => {

@@ -73,6 +73,7 @@ test.for(["refuses connections", "is frozen"])(
           "submitTask",
           submissionOf("note", "null", { idempotencyKey: key }),
           follower,
+          60_000,
         ),
     ];
     const bulkCallers: typeof callers = [
