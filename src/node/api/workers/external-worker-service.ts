@@ -266,7 +266,7 @@ function checkWorkerHello(hello: ExternalWorkerHello): void {
 function requireSupportedSdk({ version }: ExternalWorkerHello, metadata: Metadata): void {
   const isSdk = /^(grpc-node|grpc-python|$)/.test(metadata.get("user-agent").join());
   if (!isSdk || !isRetiredRelease(version)) return;
-  const message = `this worker uses taskmesh ${version}, but the mesh needs 0.6.0 or later: upgrade the SDK`;
+  const message = `this worker uses taskmesh ${version}, but the mesh needs 0.6.0 or later: upgrade the SDK. If it has no SDK, add its name to hello.version`;
   throw new QueueError("invalid_field", message, { field: "hello.version" });
 }
 
