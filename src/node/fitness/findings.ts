@@ -104,10 +104,20 @@ export function outruns(other: MemberReport, member: MemberReport): boolean {
   return isOnTime && theirs.availableShare > CLEARLY_FASTER * own.usedShare;
 }
 
-/** Whether a quorum can work at full speed without this member. */
-export function isOutrunByMajority(member: MemberReport, { members }: MeshReports): boolean {
+/**
+ * Whether a quorum can work at full speed without this member.
+ * @param unreachable the members that are lost, although their last report may still be current
+ */
+export function isOutrunByMajority(
+  member: MemberReport,
+  { members }: MeshReports,
+  unreachable: readonly string[],
+): boolean {
   const voters = members.filter(({ isVoter }) => isVoter);
-  return voters.filter((voter) => outruns(voter, member)).length > voters.length / 2;
+  const faster = voters.filter(
+    (voter) => !unreachable.includes(voter.id) && outruns(voter, member),
+  );
+  return faster.length > voters.length / 2;
 }
 
 /**

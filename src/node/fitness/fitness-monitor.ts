@@ -186,7 +186,7 @@ export class FitnessMonitor implements NodeFitness {
     const voters = mesh.members.filter((member) => member.isVoter && member !== self);
     void this.#parts.loss?.check(new Map(voters.map((voter) => [voter.id, voter.address])));
     const findings = this.#findingsIn(mesh);
-    this.#handleStarved(mesh, findings);
+    this.#handleStarved(mesh, findings, unreachable);
     this.#logChanges(findings);
     this.#recentFaults.record(findings, unreachable, monotonicMs());
     this.#updateRouting(findings, self && this.#compare(self, mesh, status));
@@ -293,7 +293,11 @@ export class FitnessMonitor implements NodeFitness {
   }
 
   /** A starved leader may be too slow even to hand over. Without slack, its next stall causes an election. */
-  #handleStarved(mesh: MeshReports, findings: readonly FitnessFinding[]): void {
+  #handleStarved(
+    mesh: MeshReports,
+    findings: readonly FitnessFinding[],
+    unreachable: readonly string[],
+  ): void {
     const { id, raft, cpu } = this.#parts;
     const starved = mesh.members.filter(isStarved);
     if (starved.length > 0 && !starved.map(idOf).includes(id)) void cpu.runTrial();
@@ -301,7 +305,9 @@ export class FitnessMonitor implements NodeFitness {
       findings.some(
         ({ nodeId, part, lasting }) => nodeId === member.id && part === "node" && lasting,
       );
-    const dispensable = starved.filter((one) => isLasting(one) && isOutrunByMajority(one, mesh));
+    const dispensable = starved.filter(
+      (one) => isLasting(one) && isOutrunByMajority(one, mesh, unreachable),
+    );
     raft.ignoreLoopDelayOf(dispensable.map(idOf));
   }
 

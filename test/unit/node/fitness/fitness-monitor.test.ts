@@ -203,6 +203,16 @@ describe("a shortage of CPU time", () => {
     },
   );
 
+  test("of a follower gets its slack back as soon as the quorum needs it", () => {
+    const mesh = starved({ n2: { runMs: 20, periodMs: 500 } });
+    mesh.run(15_000);
+    expect(mesh.ignored["n3"]).toEqual(["n2"]);
+
+    mesh.at("n3").check(["n1"]);
+
+    expect(mesh.ignored["n3"]).toEqual([]);
+  });
+
   test.each(CYCLES)("of all nodes is named, but moves nothing: %j", (cycle) => {
     const mesh = starved({ n1: cycle, n2: cycle, n3: cycle });
 
