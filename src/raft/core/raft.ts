@@ -90,8 +90,8 @@ export class RaftCore {
   }
 
   /**
-   * Advances the logical clock. `elapsedTicks` is more than 1 if the caller was delayed. Only check-quorum counts the
-   * missed ticks. Other timers ignore them, so that queued messages are read before an election starts.
+   * Advances the logical clock. `elapsedTicks` is more than 1 if the caller was delayed. Only check-quorum and slack
+   * count the missed ticks. Other timers ignore them, so that queued messages are read before an election starts.
    */
   tick(elapsedTicks = 1): void {
     tick(this.#state, elapsedTicks);

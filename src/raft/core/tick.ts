@@ -18,30 +18,46 @@ const SLACK_PER_HEARTBEAT = 4;
 export function tick(state: RaftState, elapsedTicks: number): void {
   tickEffectivePriority(state);
   const { leadership } = state;
-  if (leadership === undefined) tickFollower(state);
+  if (leadership === undefined) tickFollower(state, elapsedTicks);
   else tickLeader(state, leadership, elapsedTicks);
 }
 
-function tickFollower(state: RaftState): void {
-  state.electionElapsed += 1;
-  state.leaderContactElapsed += 1;
+function tickFollower(state: RaftState, elapsedTicks: number): void {
+  state.leaderContactElapsed = advance(state.leaderContactElapsed, elapsedTicks, state.slackTicks);
   tickForwardedReads(state);
-  // Slack is for a slow leader. It does not apply before any contact with a leader, or after the leader has
-  // exited. Nor does it delay the next pre-vote, which disrupts no leader (§9.6).
-  const needsSlack = Number.isFinite(state.leaderContactElapsed) && state.role !== "pre-candidate";
-  const slackTicks = needsSlack ? state.slackTicks : 0;
+  const slackTicks = awaitsSlowServer(state) ? state.slackTicks : 0;
+  state.electionElapsed = advance(state.electionElapsed, elapsedTicks, slackTicks);
   if (state.electionElapsed >= state.electionTimeout + slackTicks) maybeCampaign(state);
+}
+
+/** Whether a slow server could explain why the election timer has not been reset. */
+function awaitsSlowServer({ role, campaign, leaderContactElapsed }: RaftState): boolean {
+  // Another pre-vote disrupts no leader (§9.6).
+  if (role === "pre-candidate") return false;
+  // Another term would discard the votes that are in flight. After a rejection, the vote is probably split.
+  if (campaign !== undefined) return [...campaign.votes.values()].every((granted) => granted);
+  // There is no leader to wait for before the first contact, or after it has exited.
+  return Number.isFinite(leaderContactElapsed);
+}
+
+/**
+ * Advances a follower's timer. Missed ticks count during the slack, which would otherwise last many times as long on
+ * the busy server that causes it. The timeout after it counts calls, so that queued messages are read first.
+ */
+function advance(timerTicks: number, elapsedTicks: number, slackTicks: number): number {
+  return Math.max(timerTicks + 1, Math.min(timerTicks + elapsedTicks, slackTicks));
 }
 
 function tickLeader(state: RaftState, leadership: Leadership, elapsedTicks: number): void {
   state.leaderContactElapsed += 1;
   // Count at most half a period per call, so that queued responses are read before the next check.
-  leadership.quorumElapsed += Math.min(elapsedTicks, state.config.electionTicks / 2);
+  const countedTicks = Math.min(elapsedTicks, state.config.electionTicks / 2);
+  leadership.quorumElapsed += countedTicks;
   if (leadership.quorumElapsed >= state.config.electionTicks) {
     if (hasQuorum(state, leadership)) {
       startQuorumPeriod(state, leadership);
     } else if (leadership.quorumOverdueTicks < state.slackTicks) {
-      leadership.quorumOverdueTicks += 1;
+      leadership.quorumOverdueTicks += countedTicks;
     } else {
       becomeFollower(state, state.term, undefined);
       return;

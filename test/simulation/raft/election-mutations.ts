@@ -115,13 +115,13 @@ export const ELECTION_MUTATIONS: readonly Mutation[] = [
   mutation(
     "tick.ts",
     "a leader undercounts elapsed ticks in its quorum check",
-    "leadership.quorumElapsed += Math.min(elapsedTicks, state.config.electionTicks / 2);",
+    "leadership.quorumElapsed += countedTicks;",
     "leadership.quorumElapsed += 1;",
   ),
   mutation(
     "tick.ts",
     "steps down after a stall without reading the queued responses",
-    "leadership.quorumElapsed += Math.min(elapsedTicks, state.config.electionTicks / 2);",
+    "leadership.quorumElapsed += countedTicks;",
     "leadership.quorumElapsed += elapsedTicks;",
   ),
   mutation(

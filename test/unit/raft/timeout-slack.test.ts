@@ -102,6 +102,50 @@ describe("with 30 ticks of slack and an election timeout of 10", () => {
     expect(ticksUntil(follower(), isCampaigning)).toBe(40);
   });
 
+  describe("if each tick is 5 ticks late", () => {
+    function turnsUntil(server: Server, isDone: (core: Core) => boolean) {
+      server.core.setSlack(30);
+      let turns = 0;
+      for (; !isDone(server.core) && turns < 1_000; turns += 1) {
+        server.core.tick(6);
+        processAll(server);
+      }
+      return turns;
+    }
+
+    test("a follower's slack passes in 5 turns, and its timeout in 10 more", () => {
+      expect(turnsUntil(follower(), isCampaigning)).toBe(15);
+    });
+
+    test("a follower supports another candidate after the same time", () => {
+      const server = follower();
+      const grantsPreVote = (core: Core) => {
+        const log = { lastLogIndex: logIndex(9), lastLogTerm: term(1) };
+        const request = { from: B, to: A, term: term(2), preVote: true, transfer: false };
+        core.step({ kind: "vote-request", ...request, ...log });
+        return processAll(server).some((one) => one.kind === "vote-response" && one.granted);
+      };
+
+      expect(turnsUntil(server, grantsPreVote)).toBe(15);
+    });
+
+    test("a leader's slack passes in 6 turns, of half a timeout each", () => {
+      const server = start([], 0);
+      elect(server);
+      turnsUntil(server, (core) => core.isQuorumOverdue());
+
+      expect(turnsUntil(server, (core) => core.status().role !== "leader")).toBe(6);
+    });
+  });
+
+  test("a single pause of any length leaves a follower 10 ticks to read its messages", () => {
+    const server = follower();
+    server.core.setSlack(30);
+    server.core.tick(1_000);
+
+    expect(ticksUntil(server, isCampaigning)).toBe(10);
+  });
+
   test("a follower does not wait for a leader whose process has exited", () => {
     const server = follower();
     server.core.reportExited(B);
@@ -115,6 +159,31 @@ describe("with 30 ticks of slack and an election timeout of 10", () => {
     for (let count = 0; count < 10; count += 1) server.core.tick();
 
     expect(processAll(server).map(({ kind }) => kind)).toEqual(["vote-request", "vote-request"]);
+  });
+
+  describe("a candidate that has no leader to wait for", () => {
+    function candidate() {
+      const server = start([], 0);
+      ticksUntil(server, isCampaigning);
+      const response = { from: B, to: A, term: term(1), offersLog: false };
+      const respond = (preVote: boolean, granted: boolean) => {
+        server.core.step({ kind: "vote-response", ...response, preVote, granted });
+        processAll(server);
+      };
+      respond(true, true);
+      return { server, respond };
+    }
+
+    test("waits 40 ticks for a slow voter", () => {
+      expect(ticksUntil(candidate().server, isCampaigning)).toBe(40);
+    });
+
+    test("repeats a split vote after 10 ticks", () => {
+      const { server, respond } = candidate();
+      respond(false, false);
+
+      expect(ticksUntil(server, isCampaigning)).toBe(10);
+    });
   });
 
   test("the first election is not delayed", () => {
