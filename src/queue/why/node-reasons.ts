@@ -141,7 +141,7 @@ function inactiveText(inactive: readonly ConsideredNode[]): string {
 }
 
 /**
- * Whether the handler host is in a crash loop, which nodes of every release report with this text. A worker
+ * Whether the handler host is in a crash loop, which a node reports with this text. A worker
  * whose types are on hold for any other cause is stuck.
  */
 export function isRestarting({ handlerTrouble }: Pick<WorkerHello, "handlerTrouble">): boolean {

@@ -1,5 +1,5 @@
-// Keeps calls away from a node or a leader that is unfit. Clients of every release benefit, because they see only
-// forwarded calls and errors that they already retry.
+// Keeps calls away from a node or a leader that is unfit. Clients see only forwarded calls, and errors that they
+// retry.
 import { QueueError } from "../../../contract/errors.js";
 import type { LeadershipView, NodeFitness } from "../handlers.js";
 
