@@ -125,10 +125,11 @@ describe("known tokens", () => {
       knownTokens.check();
       const session = knownTokens.startSession(ada, 9 * DAY_MS);
       const text = session?.text ?? "";
-      const extended = text.replace(/\.\d+\./, `.${Date.now() + 9 * DAY_MS}.`);
+      const extended = text.replace(/(?<=\.)\d+(?=\.)/, (untilMs) => `${Number(untilMs) + DAY_MS}`);
 
       expect(session?.untilMs).toBe(Date.parse(expiresAt));
       expect(knownTokens.principalOfSession(text).kind).toBe("granted");
+      expect(knownTokens.principalOfSession(text, Date.parse(expiresAt)).kind).toBe("stranger");
       expect(knownTokens.principalOfSession(extended).kind).toBe("stranger");
     });
 
