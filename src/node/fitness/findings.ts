@@ -26,7 +26,7 @@ export interface MemberReport {
   /** The name or address of its machine, and the other addresses by which Sentinel may know it. */
   readonly hosts: readonly string[];
   readonly isVoter: boolean;
-  /** The latest report. Undefined if there is none, as from a release that sends none. */
+  /** The latest report. Undefined until the first one arrives. */
   readonly report: FitnessReport | undefined;
   /** Whether it has stopped reporting. */
   readonly isSilent: boolean;

@@ -60,8 +60,6 @@ export class FitnessMonitor implements NodeFitness {
   readonly #parts: FitnessMonitorParts;
   /** Bounded by the members. */
   readonly #received = new Map<string, { readonly report: FitnessReport; readonly atMs: number }>();
-  /** The peers whose release sends no reports. */
-  readonly #olderPeers = new Set<string>();
   /** Since when each peer has been expected to report to this node. */
   readonly #expected = new Durations();
   readonly #findingDurations = new Durations();
@@ -132,18 +130,11 @@ export class FitnessMonitor implements NodeFitness {
     return () => this.#listeners.delete(listener);
   }
 
-  /** @param report undefined if the peer has opened a stream without one, because its release sends none */
-  receive(peerId: string, report: FitnessReport | undefined): void {
+  receive(peerId: string, report: FitnessReport): void {
     const { raft, own, monotonicMs } = this.#parts;
     const previous = this.#received.get(peerId)?.report;
-    if (report === undefined) {
-      this.#olderPeers.add(peerId);
-      this.#received.delete(peerId);
-      return;
-    }
     // After an outage, the kernel can still deliver what was written to an abandoned connection.
     if (report.createdAtMs < (previous?.createdAtMs ?? 0) && !this.#isSilent(peerId)) return;
-    this.#olderPeers.delete(peerId);
     this.#received.set(peerId, { report, atMs: monotonicMs() });
     // A node that has just started learns here how much it has missed, and must not pass for ready meanwhile.
     if (previous !== undefined || report.commitIndex <= raft.status().applied) return;
@@ -226,10 +217,7 @@ export class FitnessMonitor implements NodeFitness {
     const self = mesh.members.find(({ id }) => id === ownId);
     if (self !== undefined)
       this.#report.recurringProblems = this.#recurringFaults.update(self, mesh, monotonicMs());
-    if (status.role === "leader") {
-      const hasOlderMember = peers.some((id) => this.#olderPeers.has(id));
-      this.#report.machines = agreedAddresses(mesh.members, hasOlderMember);
-    }
+    if (status.role === "leader") this.#report.machines = agreedAddresses(mesh.members);
   }
 
   #isSilent(id: string): boolean {

@@ -72,14 +72,8 @@ export class ResolvedHosts {
   }
 }
 
-/**
- * The addresses of each name on which the reporting members agree.
- * @param hasOlderMember whether a member runs a release that would reject a certificate without the address
- */
-export function agreedAddresses(
-  members: readonly MemberReport[],
-  hasOlderMember: boolean,
-): MachineAddresses[] {
+/** The addresses of each name on which the reporting members agree. */
+export function agreedAddresses(members: readonly MemberReport[]): MachineAddresses[] {
   const views = members.map(({ report, isSilent }) => (isSilent ? [] : (report?.resolved ?? [])));
   const hosts = new Set(views.flat().map(({ host }) => host));
   // The name of a lost machine often stops resolving, which is no DNS outage.
@@ -93,7 +87,7 @@ export function agreedAddresses(
     const shared = (first ?? []).filter((one) => others.every((list) => list.includes(one)));
     return {
       host,
-      addresses: hasOlderMember ? [] : shared.sort((a, b) => isIP(a) - isIP(b) || (a < b ? -1 : 1)),
+      addresses: shared.sort((a, b) => isIP(a) - isIP(b) || (a < b ? -1 : 1)),
       unanimous: lists.length === members.length && lists.length > 1,
       inUse,
     };

@@ -16,12 +16,7 @@ let folder: string;
 beforeEach(() => void (folder = mkdtempSync(path.join(tmpdir(), "taskmesh-book-"))));
 afterEach(() => rmSync(folder, { recursive: true }));
 
-function update(
-  book: AddressBook,
-  views: Views,
-  hasOlderMember = false,
-  needsAddress = true,
-): void {
+function update(book: AddressBook, views: Views, needsAddress = true): void {
   const members = views.map((view, at) => ({
     ...{ id: `n${at}`, address: "", hosts: ["a"], isVoter: true, isSilent: view === undefined },
     report: {
@@ -29,7 +24,7 @@ function update(
       resolved: [{ host: "a", addresses: (view ?? "10.9.9.9").split(" "), needsAddress }],
     },
   }));
-  book.update(agreedAddresses(members, hasOlderMember));
+  book.update(agreedAddresses(members));
 }
 
 test.each<[string, Views, string]>([
@@ -47,18 +42,17 @@ test.each<[string, Views, string]>([
   expect(book.spelling("a")).toBe(expected);
 });
 
-test.each<[string, Views, boolean, string]>([
-  ["a member is lost", [undefined, "10.0.0.1", "10.0.0.1"], false, "10.0.0.1"],
-  ["the name moves", SAME.map(() => "10.0.0.7"), false, "10.0.0.7"],
-  ["the name moves while a member is lost", ["10.0.0.7", "10.0.0.7", undefined], false, "a"],
-  ["a member is rolled back", SAME, true, "a"],
-])("an adopted address, after a restart in which %s", async (_, views, isOlder, expected) => {
+test.each<[string, Views, string]>([
+  ["a member is lost", [undefined, "10.0.0.1", "10.0.0.1"], "10.0.0.1"],
+  ["the name moves", SAME.map(() => "10.0.0.7"), "10.0.0.7"],
+  ["the name moves while a member is lost", ["10.0.0.7", "10.0.0.7", undefined], "a"],
+])("an adopted address, after a restart in which %s", async (_, views, expected) => {
   const before = await AddressBook.open(folder, []);
   update(before, SAME);
   await before.save();
   const book = await AddressBook.open(folder, []);
 
-  update(book, views, isOlder);
+  update(book, views);
 
   expect([book.spelling("a"), book.spelling("10.0.0.1")]).toEqual([expected, expected]);
   expect(book.named({ peers: [{ host: "10.0.0.1" }] })).toEqual({ peers: [{ host: "a" }] });
@@ -67,14 +61,14 @@ test.each<[string, Views, boolean, string]>([
 test("a name gives way to its address only while that is needed, even if a member is lost by then", async () => {
   const book = await AddressBook.open(folder, []);
   const { edition } = book;
-  update(book, SAME, false, false);
+  update(book, SAME, false);
   expect([book.spelling("a"), book.edition]).toEqual(["a", edition]);
 
   update(book, ["10.0.0.1", "10.0.0.1", undefined]);
   expect(book.spelling("a")).toBe("10.0.0.1");
   expect(book.edition).not.toBe(edition);
 
-  update(book, SAME, false, false);
+  update(book, SAME, false);
   expect([book.spelling("10.0.0.1"), book.edition]).toEqual(["a", edition]);
 });
 
@@ -90,7 +84,7 @@ test.each([
       report: { ...EMPTY, resolved },
     }));
 
-    expect(agreedAddresses(members, false)).toMatchObject([{ host: "a", inUse }]);
+    expect(agreedAddresses(members)).toMatchObject([{ host: "a", inUse }]);
   },
 );
 
@@ -115,7 +109,7 @@ test("an address that two names resolve to is that of the machine that runs", ()
     report: { ...EMPTY, resolved },
   }));
 
-  expect(agreedAddresses(members, false).map((one) => one.addresses)).toEqual([[], ["10.0.0.1"]]);
+  expect(agreedAddresses(members).map((one) => one.addresses)).toEqual([[], ["10.0.0.1"]]);
 });
 
 test("a new disk recognizes the address of a configured name, but does not adopt it", async () => {

@@ -29,7 +29,7 @@ export interface RaftServiceOptions {
   /** Called when an introduced peer reports its event loop delay. */
   readonly onLoopDelay?: (peer: Introduction, delayMs: number) => void;
   /** Called when an introduced peer reports its fitness, and with undefined if its release reports none. */
-  readonly onFitness?: (peer: Introduction, report: FitnessReport | undefined) => void;
+  readonly onFitness?: (peer: Introduction, report: FitnessReport) => void;
   readonly log: TransportLogger;
 }
 
@@ -74,8 +74,7 @@ export function createRaftService(options: RaftServiceOptions): RaftServiceServe
         }
         if (clock !== undefined && sender !== undefined) options.onClockReading?.(sender, clock);
         if (sender !== undefined) options.onLoopDelay?.(sender, batch.loopDelayMs ?? 0);
-        if (sender !== undefined && (fitness ?? introduction) !== undefined)
-          options.onFitness?.(sender, fitness);
+        if (sender !== undefined && fitness !== undefined) options.onFitness?.(sender, fitness);
         try {
           receive(batch.messages, sender);
         } catch (error) {

@@ -583,15 +583,6 @@ describe("the leader names", () => {
     expect(mesh.findings()).toEqual(["n3 node", "n3 disk"]);
   });
 
-  test("nothing about a node that was rolled back to a release without reports", () => {
-    const mesh = new Mesh();
-    mesh.cuts.add("n3 n1").add("n3 n2");
-    for (const id of ["n1", "n2"]) mesh.at(id).receive("n3", undefined);
-    mesh.run(10_000);
-
-    expect(mesh.findings()).toEqual([]);
-  });
-
   test.each<[string, (mesh: Mesh) => unknown]>([
     ["two hung disks of an idle mesh", (mesh) => Object.assign(mesh.facts, { n2: HUNG, n3: HUNG })],
     ["an entry that no majority stores", (mesh) => (mesh.uncommitted = 1)],
