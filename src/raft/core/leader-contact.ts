@@ -27,9 +27,9 @@ export function recordLeaderContact(state: RaftState, leader: NodeId): void {
  * timeout. If so, it does not let a removed or partitioned server disrupt the cluster. A leader without a
  * quorum steps down and stops sending heartbeats, so stickiness soon expires.
  */
-export function hasActiveLeader(state: RaftState): boolean {
+export function hasActiveLeader(state: RaftState, slackTicks = state.slackTicks): boolean {
   if (!state.config.checkQuorum && !state.config.preVote) return false;
-  const timeoutTicks = state.config.electionTicks + state.slackTicks;
+  const timeoutTicks = state.config.electionTicks + slackTicks;
   return state.role === "leader" || state.leaderContactElapsed < timeoutTicks;
 }
 

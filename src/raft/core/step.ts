@@ -36,10 +36,13 @@ export function stepMessage(state: RaftState, message: Message): void {
  */
 function handleHigherTerm(state: RaftState, message: Message): boolean {
   switch (message.kind) {
-    case "vote-request":
+    case "vote-request": {
       if (message.preVote) return true;
-      if (!message.transfer && hasActiveLeader(state)) return false;
+      // The pre-vote has already allowed for a slow leader. Slack that has grown since must not revoke its grant.
+      const slackTicks = state.config.preVote ? 0 : state.slackTicks;
+      if (!message.transfer && hasActiveLeader(state, slackTicks)) return false;
       break;
+    }
     case "vote-response":
       if (message.preVote && message.granted) return true;
       break;

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { logIndex, term } from "../../../src/raft/core/index.js";
 import { TimeoutSlack } from "../../../src/raft/timeout-slack.js";
-import { A, B, elect, start, processAll } from "../../support/raft-lone-server.js";
+import { A, B, C, elect, start, processAll } from "../../support/raft-lone-server.js";
 
 type Server = ReturnType<typeof start>;
 type Core = Server["core"];
@@ -136,6 +136,22 @@ describe("with 30 ticks of slack and an election timeout of 10", () => {
 
       expect(turnsUntil(server, (core) => core.status().role !== "leader")).toBe(6);
     });
+  });
+
+  test("a follower that has granted a pre-vote also votes, although its slack has grown since", () => {
+    const server = follower();
+    const grants = (preVote: boolean) => {
+      const log = { lastLogIndex: logIndex(9), lastLogTerm: term(1) };
+      const request = { from: C, to: A, term: term(2), preVote, transfer: false };
+      server.core.step({ kind: "vote-request", ...request, ...log });
+      return processAll(server).some((one) => one.kind === "vote-response" && one.granted);
+    };
+    expect(grants(false)).toBe(false);
+    expect(ticksUntil(server, () => grants(true))).toBe(40);
+
+    server.core.setSlack(60);
+
+    expect([grants(true), grants(false)]).toEqual([false, true]);
   });
 
   test("a single pause of any length leaves a follower 10 ticks to read its messages", () => {
