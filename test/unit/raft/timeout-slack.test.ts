@@ -98,6 +98,13 @@ describe("with 30 ticks of slack and an election timeout of 10", () => {
     return server;
   }
 
+  function grants(server: Server, { preVote }: { preVote: boolean }) {
+    const log = { lastLogIndex: logIndex(9), lastLogTerm: term(1) };
+    const request = { from: C, to: A, term: term(2), preVote, transfer: false };
+    server.core.step({ kind: "vote-request", ...request, ...log });
+    return processAll(server).some((one) => one.kind === "vote-response" && one.granted);
+  }
+
   test("a follower waits 40 ticks for a silent leader", () => {
     expect(ticksUntil(follower(), isCampaigning)).toBe(40);
   });
@@ -119,14 +126,8 @@ describe("with 30 ticks of slack and an election timeout of 10", () => {
 
     test("a follower supports another candidate after the same time", () => {
       const server = follower();
-      const grantsPreVote = (core: Core) => {
-        const log = { lastLogIndex: logIndex(9), lastLogTerm: term(1) };
-        const request = { from: B, to: A, term: term(2), preVote: true, transfer: false };
-        core.step({ kind: "vote-request", ...request, ...log });
-        return processAll(server).some((one) => one.kind === "vote-response" && one.granted);
-      };
 
-      expect(turnsUntil(server, grantsPreVote)).toBe(15);
+      expect(turnsUntil(server, () => grants(server, { preVote: true }))).toBe(15);
     });
 
     test("a leader's slack passes in 6 turns, of half a timeout each", () => {
@@ -140,18 +141,15 @@ describe("with 30 ticks of slack and an election timeout of 10", () => {
 
   test("a follower that has granted a pre-vote also votes, although its slack has grown since", () => {
     const server = follower();
-    const grants = (preVote: boolean) => {
-      const log = { lastLogIndex: logIndex(9), lastLogTerm: term(1) };
-      const request = { from: C, to: A, term: term(2), preVote, transfer: false };
-      server.core.step({ kind: "vote-request", ...request, ...log });
-      return processAll(server).some((one) => one.kind === "vote-response" && one.granted);
-    };
-    expect(grants(false)).toBe(false);
-    expect(ticksUntil(server, () => grants(true))).toBe(40);
+    expect(grants(server, { preVote: false })).toBe(false);
+    expect(ticksUntil(server, () => grants(server, { preVote: true }))).toBe(40);
 
     server.core.setSlack(60);
 
-    expect([grants(true), grants(false)]).toEqual([false, true]);
+    expect([grants(server, { preVote: true }), grants(server, { preVote: false })]).toEqual([
+      false,
+      true,
+    ]);
   });
 
   test("a single pause of any length leaves a follower 10 ticks to read its messages", () => {
