@@ -28,7 +28,7 @@ export interface RaftServiceOptions {
   readonly onClockReading?: (peer: Introduction, reading: ClockReading) => void;
   /** Called when an introduced peer reports its event loop delay. */
   readonly onLoopDelay?: (peer: Introduction, delayMs: number) => void;
-  /** Called when an introduced peer reports its fitness, and with undefined if its release reports none. */
+  /** Called when an introduced peer reports its fitness. */
   readonly onFitness?: (peer: Introduction, report: FitnessReport) => void;
   readonly log: TransportLogger;
 }
