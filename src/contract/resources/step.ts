@@ -8,6 +8,7 @@ import {
   StepStatus,
   type UndoneStep,
 } from "../../gen/mesh/v1/steps.js";
+import { Reversal } from "../../gen/mesh/v1/workflow.js";
 import {
   count,
   cursor,
@@ -24,6 +25,7 @@ import {
 const kindName = {
   [StepKind.UNSPECIFIED]: "unknown",
   [StepKind.UNDOABLE]: "unknown",
+  [StepKind.FACT]: "unknown",
   [StepKind.RUN]: "run",
   [StepKind.SLEEP]: "sleep",
   [StepKind.EVENT]: "event",
@@ -35,13 +37,31 @@ const statusName = {
   [StepStatus.WAITING]: "waiting",
   [StepStatus.COMPLETED]: "completed",
   [StepStatus.TIMED_OUT]: "timed_out",
+  [StepStatus.STARTED]: "started",
+  [StepStatus.FAILED]: "failed",
+  [StepStatus.UNDONE]: "undone",
   [StepStatus.UNRECOGNIZED]: "unknown",
 } as const;
 
-export const STEP = table<Step>()({
+const undoName = {
+  [Reversal.UNSPECIFIED]: "unknown",
+  [Reversal.UNDO]: "function",
+  [Reversal.NONE]: "none",
+  [Reversal.FINAL]: "final",
+  [Reversal.UNRECOGNIZED]: "unknown",
+} as const;
+
+export const STEP = table<Step, "reversal">()({
   name: text.example("charge"),
   kind: enumeration(kindName, ["run", "sleep", "event"]),
-  status: enumeration(statusName, ["completed", "waiting", "timed_out"]),
+  status: enumeration(statusName, [
+    "completed",
+    "waiting",
+    "timed_out",
+    "started",
+    "failed",
+    "undone",
+  ]),
   value: payload.describe("The step's result or the event's value.").example({ chargeId: "ch_17" }),
   attempt: count.describe("0 for an event that arrived before the wait.").example(1),
   fence: count.example(42),
@@ -54,6 +74,13 @@ export const STEP = table<Step>()({
     .nullable()
     .describe("When the sleep ends or the wait times out.")
     .from((step) => step.wakeAtMs),
+  undo: enumeration(undoName, ["function", "none", "final"])
+    .describe("What the step has declared for a rollback, if anything.")
+    .optional(Reversal.UNSPECIFIED)
+    .from((step) => step.reversal),
+  idempotencyKey: text
+    .describe("Set if a try has recorded the key that it was given.")
+    .optional(""),
   unused: flag.describe("Set if a replay passed it without asking for it.").optional(false),
   discarded: flag
     .describe("With `fromStep`: whether a retry from that step would discard it.")
@@ -94,6 +121,9 @@ export const STEP_PAGE = table<ListTaskStepsResponse, "unopened" | "suspendedFen
   undone: list(UNDONE)
     .describe("The steps that rollbacks have undone, even if a retry has discarded them since.")
     .optional(),
+  stoppedAt: text
+    .describe("For a stopped task: the step that a resolution applies to by default.")
+    .optional(""),
   nextCursor: cursor,
   payloadHidden: flag
     .describe("Set if the caller may not read the values, which then hold placeholders.")

@@ -155,6 +155,7 @@ export function submitRequest(options: SharedOptions, resolved: Resolved): Submi
     parent: "",
     parentFence: undefined,
     requiresParentAttempt: undefined,
+    origin: undefined,
     writer: undefined,
     detached: undefined,
     within: undefined,

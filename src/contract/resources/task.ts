@@ -312,6 +312,12 @@ export const TASK = table<Task, "unopened" | "hasUndos">()({
   rollback: ROLLBACK.describe(
     "Set once a failure or cancellation has started the undos of its steps.",
   ).optional(),
+  stopped: literal(true)
+    .describe(
+      "Set if the task is dead because its workflow cannot safely continue. `error` has the remedy.",
+    )
+    .via<boolean>(() => true)
+    .optional(false),
   revision: count
     .describe("For `ifRevision`. Set if a pending or scheduled task is read by its ID.")
     .optional(),
@@ -378,6 +384,7 @@ type NotSchedulable =
   | "matchedId"
   | "onDependencyFailure"
   | "parent"
+  | "origin"
   | "joinsParent"
   | "adoptsDuplicate"
   | "adoptsWithin"
@@ -470,6 +477,7 @@ export const DEATH_REASON = literal(
   "not_retryable",
   "node_lost",
   "deadline_exceeded",
+  "stopped",
 );
 
 export type DeathReason = ValueOf<typeof DEATH_REASON>;
@@ -495,7 +503,12 @@ export function deathReason({
   history,
   job,
   rollback,
-}: Pick<Task, "error" | "attempts" | "maxAttempts" | "history" | "job" | "rollback">): DeathReason {
+  stopped,
+}: Pick<
+  Task,
+  "error" | "attempts" | "maxAttempts" | "history" | "job" | "rollback" | "stopped"
+>): DeathReason {
+  if (stopped === true) return "stopped";
   if (error?.name === "DeadlineExceeded") return "deadline_exceeded";
   if (error?.name === "NodeLost") return "node_lost";
   if (attempts < maxAttempts && job?.exhausted !== true) return "not_retryable";
@@ -555,6 +568,7 @@ function canUseCachedJson(task: Task): boolean {
     task.suspension === undefined &&
     task.children === undefined &&
     task.rollback === undefined &&
+    task.stopped !== true &&
     task.payloadHidden !== true &&
     task.valuesOmitted !== true &&
     task.idempotencyKey === "" &&

@@ -11,6 +11,7 @@ import type { RolledBackParent } from "../redis/steps/rolled-back-parents.js";
 const DEATH_MESSAGES: Readonly<Record<DeathReason, string>> = {
   deadline_exceeded: "its deadline passed before it completed",
   node_lost: "too many workers were lost while running it",
+  stopped: "it has stopped",
   attempts_exhausted: "its last attempt failed",
   timed_out: "its last attempt ran for longer than timeoutMs",
   not_retryable: "its error is not retryable",
