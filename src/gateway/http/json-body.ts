@@ -42,7 +42,7 @@ export class JsonBody {
   }
 
   /**
-   * The body's value, in which the `data` or `jobData` of a task is JSON text.
+   * The body's value, in which a task's `data` or `jobData` and a resolution's `value` are JSON text.
    * @throws HttpProblem 422 if there are more fields than any request has
    */
   fields(): unknown {
@@ -50,13 +50,11 @@ export class JsonBody {
     const read = (json: string, path: readonly string[]): unknown => {
       if (!isObjectText(json) && !isArrayText(json)) return JSON.parse(json);
       if (path.length === MAX_FIELD_DEPTH) return null;
-      const isTask = path.length === 0 || path.at(-1) === "task";
       const entries: [string, unknown][] = [];
       const add = (key: string, part: string): void => {
         if (entries.length === MAX_VALIDATED_ENTRIES || (total += 1) > MAX_BODY_FIELDS)
           throw invalidField(path.join("."), "has too many entries; /docs lists its limit");
-        const isUserValue = isTask && (key === "data" || key === "jobData");
-        entries.push([key, isUserValue ? part : read(part, [...path, key])]);
+        entries.push([key, isUserValue(path, key) ? part : read(part, [...path, key])]);
       };
       forEachMember(json, add);
       for (const item of itemsOf(json)) add(String(entries.length), item);
@@ -64,6 +62,11 @@ export class JsonBody {
     };
     return read(this.text, []);
   }
+}
+
+function isUserValue(path: readonly string[], key: string): boolean {
+  if (path.at(-1) === "resolution") return key === "value";
+  return (path.length === 0 || path.at(-1) === "task") && (key === "data" || key === "jobData");
 }
 
 /** Returns `null` as such, because many libraries send it for a call that has no body. */

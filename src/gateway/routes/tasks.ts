@@ -22,7 +22,7 @@ import {
   revisionQuery,
   intBetween,
 } from "../schemas/query-schema.js";
-import { textOfBody } from "../http/json-body.js";
+import { textOfBody, userValue } from "../http/json-body.js";
 import { requireBody } from "../http/request-body.js";
 import { submissionContext, submittedJson } from "../submissions/submission-http.js";
 import {
@@ -92,6 +92,21 @@ const previewBody = z.strictObject({
 const taskActionBody = previewBody.extend({
   dryRun: z.boolean().describe("Count the matching tasks without changing them.").optional(),
   limit: intBetween(1, SEARCH_LIMITS.ids).optional(),
+});
+
+const retryBody = z.strictObject({
+  resolution: z
+    .strictObject({
+      step: z
+        .string()
+        .min(1)
+        .describe("A step's name, or `undo:` and its name. Default: the step at which it stopped.")
+        .optional(),
+      done: z.boolean().describe("Whether the step's effect holds."),
+      value: userValue.describe("With `done`: the step's result, as any JSON.").optional(),
+    })
+    .describe("Resolves a step of a stopped task first.")
+    .optional(),
 });
 
 const eventQuery = z.strictObject({
@@ -401,14 +416,24 @@ export const taskSection = {
       },
     },
     retryTask: {
-      summary: "Retry a dead or cancelled task",
+      summary: "Retry a dead or cancelled task, or resolve a stopped one",
       description: "Resets the attempt count to 0. The task waits for its dependencies again.",
       response: ({ task }) => task,
       errors: ["not_found", "not_retryable"],
       query: retryQuery,
-      preHandler: requireNoBody,
+      body: {
+        schema: retryBody,
+        optional: true,
+        examples: {
+          "A plain retry": {},
+          "The step took effect": {
+            resolution: { step: "charge", done: true, value: { chargeId: "ch_17" } },
+          },
+        },
+      },
       handle: async ({ rpc, params, request, reply }) => {
         const query = validated(retryQuery, request.query);
+        const { resolution } = validated(retryBody, request.body ?? {});
         const dependents = query.dependents === "true" || undefined;
         const { task } = await rpc({
           id: params.id,
@@ -416,6 +441,11 @@ export const taskSection = {
           failed: query.failed === "true" || undefined,
           fromStep: query.fromStep,
           asOfMs: query.asOfMs,
+          resolution: resolution && {
+            step: resolution.step ?? "",
+            done: resolution.done,
+            value: resolution.value ?? "",
+          },
         });
         return sendJson(reply, taskJson(requirePresent(task)));
       },

@@ -91,12 +91,7 @@ export const revisionQuery = z.strictObject({
 });
 
 export const retryQuery = z.strictObject({
-  failed: z
-    .enum(["true", "false"])
-    .describe(
-      "Run the failed steps again, even if later steps followed them, and retry the dead children.",
-    )
-    .optional(),
+  failed: z.enum(["true", "false"]).describe("Also retry its dead children.").optional(),
   fromStep: z.string().describe("Discard this step and all later ones.").optional(),
   asOfMs: wholeNumber(0)
     .describe(

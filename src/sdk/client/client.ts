@@ -28,9 +28,12 @@ import { TaskHandle } from "./task-handle.js";
 import { CALL_RULES, type CallOptions, type OpenCalls } from "./open-calls.js";
 import { PAGE_ITEMS } from "./fixed-limits.js";
 import {
+  ANY,
   FLAG,
   validateOptions,
   KEY,
+  NAME,
+  requireOptions,
   requireString,
   type Rules,
   STRING,
@@ -73,13 +76,25 @@ export interface SendEventOptions extends CallOptions {
 }
 
 export interface RetryOptions extends CallOptions {
-  /** Runs the failed steps again, even if later steps followed them, and retries the dead children. */
+  /** Also retries the task's dead children. */
   readonly failed?: boolean | undefined;
   /** Discards this step and all later ones. Children and events are kept. */
   readonly fromStep?: string | undefined;
   /** Also retry the dependents and descendants that were cancelled with it. */
   readonly dependents?: boolean | undefined;
 }
+
+/** Your verdict on a step of a stopped task. */
+export interface Resolution {
+  /** A step's name, or `undo:` and its name. Default: the step at which the task has stopped. */
+  readonly step?: string | undefined;
+  /** Whether the step's effect holds. */
+  readonly done: boolean;
+  /** With `done`: the step's result. If it is omitted, a recorded result is kept. */
+  readonly value?: unknown;
+}
+
+const RESOLUTION_RULES: Rules<Resolution> = { step: NAME, done: FLAG, value: ANY };
 
 /** What `edit` changes. Omitted fields keep their values, and `delayMs` is counted from now. */
 export interface TaskEdit extends Pick<SubmitOptions, "priority" | "delayMs" | "runAt"> {
@@ -247,6 +262,23 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     );
     requireString("id", id);
     const { task } = await this.#request("retryTask", { id, dependents, failed, fromStep }, call);
+    return taskFrom(requirePresent(task));
+  }
+
+  /**
+   * Records whether a step of a stopped task has taken effect, and retries the task and the ancestors that stopped
+   * with it.
+   *
+   * @throws RefusedError "not_retryable" if the task is not stopped; "invalid_field"
+   */
+  async resolve(id: string, resolution: Resolution, call: CallOptions = {}): Promise<Task> {
+    requireString("id", id);
+    validateOptions(RESOLUTION_RULES, resolution);
+    requireOptions(RESOLUTION_RULES, resolution, "done");
+    const { step = "", done } = resolution;
+    const value = resolution.value === undefined ? "" : jsonOf(resolution.value, "value");
+    const request = { id, resolution: { step, done, value } };
+    const { task } = await this.#request("retryTask", request, call);
     return taskFrom(requirePresent(task));
   }
 

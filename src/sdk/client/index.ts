@@ -16,6 +16,7 @@ export type { Credentials } from "./credentials.js";
 export type {
   CancelOptions,
   Client,
+  Resolution,
   RetryOptions,
   SendEventOptions,
   StepFailure,
