@@ -1,9 +1,23 @@
-// Converts the step records of formats 3 to 8 to the entries of a journal.
-import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
-import { type Entry, factOf } from "../../../contract/workflow/journal.js";
-import { CallKind, type Fact, FactType } from "../../../gen/mesh/v1/workflow.js";
-import { STEP_KIND } from "../../redis/records/layouts.js";
-import type { OldRecord } from "./records.js";
+// Converts the step records of formats 3 to 8, from either SDK, to the entries of a journal. The result is the state
+// that the task's next run would have found. Anything that would take a guess is a problem instead.
+import type { Entry } from "../../../contract/workflow/journal.js";
+import { convertChildWaits, convertOpenInvocations, replacedChildren } from "./children.js";
+import { History } from "./history.js";
+import { checkPaths, convertPatches, OBSTACLES } from "./paths.js";
+import { PythonOrder } from "./python-order.js";
+import { KIND, type OldRecord } from "./records.js";
+import { convertRollbacks } from "./rollbacks.js";
+import { childIdOf, StepNames } from "./step-names.js";
+import { Tries } from "./tries.js";
+import { convertWaits } from "./waits.js";
+
+const CONVERTED_MARKERS = `workflow nested failed final handled ended rethrown caught unclear amended backoff unstored
+  undoable undone late interrupted reported rollback rolled-back continued rerun retried order expired record timer timers
+  detour patched submitted invoked children counted counting waiting reopened`;
+/** These cannot change an outcome. They have served an operator, a check, a timeout or another way to match children. */
+const IGNORED_MARKERS = `unused stale trace added skipped skipping stalled hung grace revisit due overdue revived renamed
+  removed-child start`;
+const KNOWN_MARKERS = new Set(`${CONVERTED_MARKERS} ${IGNORED_MARKERS}`.split(/\s+/));
 
 export interface Conversion {
   /** In the order of the journal. They precede all of the task's facts. */
@@ -12,30 +26,76 @@ export interface Conversion {
   readonly salt: string;
   /** Why the task must not continue, and the remedy. The entries still serve to list its steps. */
   readonly problem?: string;
+  /** The problem without its remedy. */
+  readonly reason?: string;
   readonly children?: {
     /** The IDs of the children that no replay may claim or must submit again. */
     readonly replaced: ReadonlySet<string>;
   };
 }
 
-/** @param records all records of the task except its facts, in their stored order */
-export function convertSteps(records: readonly OldRecord[], taskId: string): Conversion {
-  const entries: Entry[] = [];
-  const add = (record: OldRecord, fields: Partial<Fact> & Pick<Fact, "type">, value = ""): void => {
-    const fact = factOf({ name: record.name, sequence: entries.length + 1, ...fields });
-    entries.push({ fact, value, fence: record.fence, attempt: record.attempt, atMs: record.atMs });
-  };
-  let problem: string | undefined;
-  for (const record of records) {
-    const { kind, name, durationMs, value } = record;
-    if (kind === STEP_KIND.LINK || kind === STEP_KIND.EVENT || name === "taskmesh:workflow") continue;
-    if (name.startsWith(RESERVED_STEP_PREFIX))
-      problem ??= `task ${taskId} has the unknown record ${JSON.stringify(name)}: retry it on a worker of 0.6.0`;
-    else if (kind === STEP_KIND.RUN)
-      add(record, { type: FactType.COMPLETED, kind: CallKind.STEP, durationMs: durationMs ?? 0 }, value);
-    else if (kind === STEP_KIND.SLEEP)
-      add(record, { type: FactType.STARTED, kind: CallKind.SLEEP, delayMs: durationMs });
-    else add(record, { type: FactType.STARTED, kind: CallKind.EVENT, event: name, delayMs: durationMs });
+/**
+ * @param records all records of the task except its facts, in their stored order
+ * @param childTypes by ID, the types of those `invokedChildIds` that exist
+ */
+export function convertSteps(
+  records: readonly OldRecord[],
+  taskId: string,
+  childTypes: ReadonlyMap<string, string> = new Map(),
+): Conversion {
+  const history = new History(records);
+  let replaced = new Set<string>();
+  try {
+    const order = new PythonOrder(history);
+    const names = new StepNames(history, order);
+    checkPaths(history, order, names);
+    new Tries(history, order, names).convert();
+    order.convertTimers();
+    convertWaits(history, order);
+    convertPatches(history);
+    convertRollbacks(history, names);
+    convertOpenInvocations(history, names, childTypes);
+    convertChildWaits(history);
+    replaced = replacedChildren(history);
+    checkMarkers(history);
+  } catch (error) {
+    if (!(error instanceof SyntaxError || error instanceof TypeError)) throw error;
+    history.reject("the value of one of its markers cannot be read");
   }
-  return { entries, salt: "", ...(problem !== undefined && { problem }) };
+  const { problem: reason } = history;
+  return {
+    entries: history.entries(),
+    salt: history.ofType("retried").at(-1)?.name ?? "",
+    ...(reason !== undefined && { reason, problem: problemOf(history, taskId, reason) }),
+    ...(replaced.size > 0 && { children: { replaced } }),
+  };
+}
+
+/** The children whose invocations may be open. Their markers lack the type, which is part of the call's name. */
+export function invokedChildIds(records: readonly Pick<OldRecord, "kind" | "name">[]): string[] {
+  const names = records.filter(({ kind }) => kind === KIND.RUN).map(({ name }) => name);
+  const completed = new Set(names.map(childIdOf));
+  return names
+    .flatMap((name) => /^taskmesh:invoked:(.+)/.exec(name)?.[1] ?? [])
+    .filter((id) => !completed.has(id));
+}
+
+function checkMarkers(history: History): void {
+  for (const marker of history.markers) {
+    const { kind, type, name } = marker;
+    if (kind === KIND.EVENT || KNOWN_MARKERS.has(type) || !history.isCurrent(marker)) continue;
+    const reason = Object.hasOwn(OBSTACLES, type)
+      ? OBSTACLES[type]?.(marker)
+      : `it has the unknown marker "${name}"`;
+    if (reason) history.reject(reason);
+  }
+}
+
+function problemOf(history: History, taskId: string, reason: string): string {
+  const undos = history.lastOf("undoable") < 0 ? "" : ", which runs no undos";
+  return (
+    `an earlier release has recorded this task, and it cannot be converted: ${reason}. ` +
+    `Retry it while only workers of 0.6.0 serve its type, or repeat it with taskmesh retry ${taskId} --from-step STEP ` +
+    `from its first step${undos}. To abandon it, drop it`
+  );
 }

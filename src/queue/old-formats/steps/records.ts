@@ -1,10 +1,11 @@
 // The step records that formats 3 to 8 have stored.
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
-import { STEP_KIND } from "../../redis/records/layouts.js";
+
+export const KIND = { RUN: 1, SLEEP: 2, WAIT: 3, EVENT: 4, LINK: 5 };
 
 /** A STEP record of the task's hash. */
 export interface OldRecord {
-  /** A STEP_KIND. */
+  /** A KIND. */
   readonly kind: number;
   /** For an event, its slot. */
   readonly name: string;
@@ -20,5 +21,5 @@ export interface OldRecord {
 
 /** Whether the conversion reads the record's value. It copies all others. */
 export function needsValue({ kind, name }: Pick<OldRecord, "kind" | "name">): boolean {
-  return kind !== STEP_KIND.LINK && name.startsWith(RESERVED_STEP_PREFIX);
+  return kind !== KIND.LINK && name.startsWith(RESERVED_STEP_PREFIX);
 }
