@@ -10,6 +10,8 @@ export const SKIP_TEXTS = {
   superseded: "replaced by a later task",
   "key-held": "another task has the same unique key",
   "parent-rolled-back": "only the parent, which has rolled back, can be retried",
+  "seen-failure": "later steps have seen the failure, so it needs a retry from a step",
+  "child-stopped": "stopped with a child, which must be retried or resolved instead",
 } as const;
 
 /** What a bulk action does to a task, beyond the obvious. */
