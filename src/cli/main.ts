@@ -4,6 +4,7 @@ import { callCommand } from "./commands/cluster/call.js";
 import { backupCommand } from "./commands/cluster/backup.js";
 import { recoverCommand, restoreCommand } from "./commands/cluster/recover.js";
 import { resumeCopyCommand } from "./commands/cluster/resume-copy.js";
+import { upgradeCheckCommand } from "./commands/cluster/upgrade-check.js";
 import {
   cancelCommand,
   retryCommand,
@@ -142,6 +143,7 @@ export function program(): Command {
       restoreCommand(),
       resumeCopyCommand(),
       recoverCommand(),
+      upgradeCheckCommand(),
     ],
     Security: [certsCommand(), tokensCommand(), keysCommand()],
     "Other systems": [importCommand(), exportCommand(), outboxCommand()],

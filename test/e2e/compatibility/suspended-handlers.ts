@@ -106,12 +106,18 @@ export async function expectHandlersToContinue(
       await http.expectOk("POST", `/tasks/${id}/events/${event}`, {});
     const task = await http.waitUntilFinished(id);
     const { tasks } = await http.expectOk<{ tasks: unknown[] }>("GET", `/tasks?parent=${id}`);
+    // TypeScript has raced a step against a native timer, which no journal can replay.
+    if (type === "typescript" && name === "timer_wins") {
+      const error = { message: expect.stringContaining("cannot be converted") as unknown };
+      expect.soft(task, `${type} ${name}`).toMatchObject({ status: "dead", stopped: true, error });
+      return;
+    }
     const expected =
       outcome === undefined
         ? { status: "dead", error: { message: "out of stock" }, rollback: { state: "finished" } }
         : { result: { outcome, last: "current" }, error: null };
     expect
-      .soft({ ...task, children: tasks.length }, `${type} ${name}`)
+      .soft({ ...task, children: tasks.length }, `${type} ${name}: ${JSON.stringify(task.error)}`)
       .toMatchObject({ ...expected, children });
   });
   await Promise.race([exited, Promise.all(checks)]);

@@ -1,5 +1,6 @@
 // Reads the `record:` markers, in which Python has listed the order of concurrent calls by their digests. An entry is
 // the outcome of a call or a timer. With a prefix, it is a start (+), the loser of a race (-) or a nested step (/).
+// Format 4 has marked simultaneous outcomes (=).
 import { CallKind, FactType } from "../../../gen/mesh/v1/workflow.js";
 import { END, type History, jsonOf, type Marker, numbered, split, unnumbered } from "./history.js";
 import { pythonDigest, pythonRepr } from "./python-digest.js";
@@ -15,7 +16,7 @@ interface Listed {
 }
 
 export class PythonOrder {
-  /** The calls that a timer has overtaken. */
+  /** The events whose wait was overtaken by a timer or was repeated, without their numbers. */
   readonly overtaken = new Set<string>();
   readonly #history: History;
   readonly #entries = new Map<string, Listed>();
@@ -23,6 +24,7 @@ export class PythonOrder {
   readonly #calls = new Map<string, { noun: Noun; name: string; count: number }>();
   /** By label: the rank of its last outcome, or END if it has only started. */
   readonly #ranks = new Map<string, number>();
+
   readonly #restarts = new Map<string, number>();
 
   constructor(history: History) {
@@ -34,10 +36,11 @@ export class PythonOrder {
       for (const key of restarts) this.#restarts.set(key, (this.#restarts.get(key) ?? 0) + 1);
       entries.forEach((key, index) => {
         const rank = marker.position + index / entries.length;
-        this.#entries.set(key, { rank, marker, listsTasks: "seconds" in value });
+        this.#entries.set(key.replace(/^=/, ""), { rank, marker, listsTasks: "seconds" in value });
       });
     }
     if (this.#entries.size === 0) return;
+
     const tries = new Map<string, number>();
     for (const { subject } of history.ofType("failed")) {
       const [count, name] = split(subject);
@@ -91,21 +94,25 @@ export class PythonOrder {
       .filter(({ key, marker }) => key[0] !== "/" && history.isCurrent(marker))
       .sort((a, b) => a.rank - b.rank);
     const [names, repeats] = [new Map<string, string | undefined>(), new Map<string, number>()];
+    const open = new Set<string>();
     let latest: string | undefined;
     items.forEach(({ key, rank, marker, listsTasks }, at) => {
       const previous = items[at - 1]?.marker === marker ? items[at - 1]?.key : undefined;
+      open.delete(key);
       if (key[0] === "+") {
+        // Format 4 has also listed the starts of submissions, but not their outcomes.
+        if (!listsTasks || marker.value?.includes(`"${key.slice(1)}"`)) open.add(key.slice(1));
         latest = this.#nameInJournal(key.slice(1), repeats);
         // Without a timer or a parallel call, the previous outcome would not be listed.
         if (previous !== undefined && this.#isCall(previous)) latest = undefined;
       }
       if (/^[+-]/.test(key) || this.#isCall(key)) return;
-      // A timer has a key for each call that it limits.
+      // A timer has a key for each call that it limits. Without an open call, it has decided nothing.
       const isAlias =
         previous !== undefined &&
         !/^[+-]/.test(previous) &&
         (listsTasks || !this.#isCall(previous));
-      if (isAlias && !sleeps.has(key)) return;
+      if ((isAlias || open.size === 0) && !sleeps.has(key)) return;
       const name = names.get(key) ?? latest;
       if (!names.has(key)) latest = undefined;
       if (name === undefined)
@@ -150,6 +157,7 @@ export class PythonOrder {
       if (rank === undefined && count >= minCount) return;
       if (rank === undefined) continue;
       this.#calls.set(key, { noun, name, count });
+      if (noun === "event" && count > 1) this.overtaken.add(unnumbered(name)[0]);
       this.#ranks.set(`${noun} ${name}`, rank);
     }
   }

@@ -69,7 +69,9 @@ function outcomeOf(history: History, order: PythonOrder, row: Row): Outcome | un
   const rank = marker?.position ?? (listed === END ? undefined : listed);
   if (kind === KIND.EVENT) {
     const isNeeded = rank !== undefined || (history.isRollingBack && history.wasStored(row));
-    return isNeeded ? { row, type: FactType.COMPLETED, atMs: row.atMs, rank } : undefined;
+    // The handler has received it just before the marker.
+    const { atMs } = history.rows[Math.floor(rank ?? position)] ?? row;
+    return isNeeded ? { row, type: FactType.COMPLETED, atMs, rank } : undefined;
   }
   const wakeAtMs = row.atMs + (row.durationMs ?? Infinity);
   // A worker has ended the wait by its own clock.
@@ -94,17 +96,25 @@ function findLostWait(
 ): Row | undefined {
   if (!history.isWorkflow && history.lastOf("record") < 0) return undefined;
   const steps = history.calls.filter(({ kind }) => kind === KIND.RUN);
+  // Python has not listed the outcome of a cancelled wait, nor that of a later one that ran alone.
+  const cancelled = history.calls.find(
+    ({ kind, name }) => kind === KIND.EVENT && order.rankOf(kind, name) === END,
+  );
   let stepsBefore = 0;
-  return outcomes.find(({ row, type, atMs, rank }, at) => {
-    while ((steps[stepsBefore]?.atMs ?? Infinity) < atMs) stepsBefore += 1;
-    if (row.kind === KIND.SLEEP || type === FactType.TIMED_OUT) return false;
-    if (order.overtaken.has(unnumbered(row.name)[0])) return true;
-    if (row.kind === KIND.EVENT) return rank !== undefined;
-    return (
-      (outcomes[at - 1]?.atMs ?? 0) > row.atMs ||
-      (steps[stepsBefore - 1]?.position ?? -1) > row.position
-    );
-  })?.row;
+  return (
+    cancelled ??
+    outcomes.find(({ row, type, atMs, rank }, at) => {
+      while ((steps[stepsBefore]?.atMs ?? Infinity) < atMs) stepsBefore += 1;
+      if (row.kind === KIND.SLEEP || type === FactType.TIMED_OUT) return false;
+      if (order.overtaken.has(unnumbered(row.name)[0])) return true;
+      const [wait, stepAt] = [outcomes[at - 1], steps[stepsBefore - 1]?.position ?? -1];
+      // An event that came before its wait can only have lost to another such event.
+      if (row.kind === KIND.EVENT) return rank !== undefined && (wait?.rank ?? -1) > stepAt;
+      return (
+        (wait?.atMs ?? 0) > row.atMs || (wait?.rank ?? -1) > row.position || stepAt > row.position
+      );
+    })?.row
+  );
 }
 
 /** Whether a replay takes the recorded path if it receives the steps first, and then the waits by their times. */
