@@ -5,6 +5,7 @@ import { convertChildWaits, convertOpenInvocations, replacedChildren } from "./c
 import { History } from "./history.js";
 import { checkPaths, convertPatches, OBSTACLES } from "./paths.js";
 import { PythonOrder } from "./python-order.js";
+import { convertTimers } from "./python-timers.js";
 import { KIND, type OldRecord } from "./records.js";
 import { convertRollbacks } from "./rollbacks.js";
 import { childIdOf, StepNames } from "./step-names.js";
@@ -50,7 +51,7 @@ export function convertSteps(
     const names = new StepNames(history, order);
     checkPaths(history, order, names);
     new Tries(history, order, names).convert();
-    order.convertTimers();
+    convertTimers(history, order);
     convertWaits(history, order);
     convertPatches(history);
     convertRollbacks(history, names);

@@ -130,7 +130,7 @@ export class History {
 
   /** Reopens the unseen failures. During a rollback, only the mesh's own marker does that. */
   retryBefore(position: number, source: OldRecord): void {
-    const rank = position - 0.25;
+    const rank = justBefore(position);
     if (position < END ? this.isRollingBackAt(rank) : this.isRollingBack) return;
     if (!this.#retries.has(rank)) this.add(rank, source, { type: FactType.RETRIED });
     this.#retries.add(rank);
@@ -151,6 +151,11 @@ export class History {
         return { fact, value, fence, attempt: source.attempt, atMs: source.atMs };
       });
   }
+}
+
+/** A rank after those of all earlier records. */
+export function justBefore(position: number): number {
+  return position - 2 ** -16;
 }
 
 /** @throws SyntaxError */

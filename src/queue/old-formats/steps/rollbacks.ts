@@ -1,6 +1,6 @@
 // Converts the announcements of steps with undos, the phases of rollbacks, and the retries that the mesh has marked.
 import { CallKind, FactType } from "../../../gen/mesh/v1/workflow.js";
-import { END, type History, jsonOf, type Marker, split } from "./history.js";
+import { END, type History, jsonOf, justBefore, type Marker, split } from "./history.js";
 import type { CallFields, StepNames } from "./step-names.js";
 import { KIND } from "./records.js";
 
@@ -39,7 +39,7 @@ function convertAnnouncement(history: History, names: StepNames, marker: Marker)
     history.marker(`reported:${fence}:0:${split(tryId)[1]}`);
   const confirmedAt = history.nextOf(report?.position ?? END, "continued");
   if (confirmedAt < END)
-    history.add(confirmedAt - 0.25, marker, { ...call, type: FactType.RESOLVED_NOT_DONE });
+    history.add(justBefore(confirmedAt), marker, { ...call, type: FactType.RESOLVED_NOT_DONE });
   else convertLateResult(history, call, subject);
 }
 

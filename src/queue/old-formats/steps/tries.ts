@@ -4,6 +4,7 @@ import {
   END,
   type History,
   jsonOf,
+  justBefore,
   type Marker,
   numbered,
   type Row,
@@ -96,9 +97,12 @@ export class Tries {
 
   /** An outcome stays before the next rollback or retry, which depends on it. */
   #rankOf(step: string, { position }: Row): number {
-    const limit =
-      this.#history.nextOf(position, "rollback", "undone", "rolled-back", "retried") - 0.25;
-    return Math.max(position, Math.min(this.#order.rankOf(KIND.RUN, step) ?? position, limit));
+    const rank = this.#order.rankOf(KIND.RUN, step);
+    if (rank === undefined || rank < position) return position;
+    return Math.min(
+      rank,
+      justBefore(this.#history.nextOf(position, "rollback", "undone", "rolled-back", "retried")),
+    );
   }
 
   #fatesOf(step: string, tries: readonly Marker[]): Fate[] {
