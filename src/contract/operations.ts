@@ -150,8 +150,8 @@ export const RPCS = {
     runsOn: "any",
     requiresId: true,
   },
-  syncWorkflow: { right: "operate", scope: "task", runsOn: "any", requiresId: true },
-  listKnownChildren: { right: "operate", scope: "task", runsOn: "any", requiresId: true },
+  syncWorkflow: { right: "operate", scope: "custom", runsOn: "any", requiresId: true },
+  listKnownChildren: { right: "operate", scope: "custom", runsOn: "any", requiresId: true },
   recordSteps: {
     right: "operate",
     scope: "custom",

@@ -12,11 +12,12 @@ import {
   type TaskRetention,
 } from "../../gen/mesh/v1/task.js";
 import type { EditTaskRequest, SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
+import type { ChildOrigin } from "../../gen/mesh/v1/workflow.js";
 import { requireThat } from "../errors.js";
 import { jsonFaultOf } from "./json-text.js";
 import { DEFAULT_QUEUE, isName, NAME_RULE, isUlid } from "./identifiers.js";
 import { isPlain, PLAIN_RULE } from "./text-rule.js";
-import { SUBMISSION_LIMITS as LIMITS } from "./request-limits.js";
+import { STEP_LIMITS, SUBMISSION_LIMITS as LIMITS } from "./request-limits.js";
 import { requirePlausibleTime } from "./date-time.js";
 import { limitTracestate } from "./tracestate.js";
 import { type Payload, payloadText } from "../../wire/payload.js";
@@ -136,6 +137,7 @@ export function defineTask(
     queueRetention: undefined,
     countedByQueue: undefined,
     matchedId: undefined,
+    origin: checkedOrigin(request),
     metadata: checkedMetadata(request.metadata),
     payloadHidden: undefined,
   } satisfies Complete<TaskDefinition>;
@@ -244,6 +246,23 @@ function adoptionScope({
   const fits = within.queues.join().length <= MAX_SCOPE_LENGTH;
   requireThat(fits, "within", `must have at most ${MAX_SCOPE_LENGTH} characters in total`);
   return within;
+}
+
+function checkedOrigin({ origin, parent }: SubmitTaskRequest): ChildOrigin | undefined {
+  if (origin === undefined) return undefined;
+  const { scopeLength, digestLength } = STEP_LIMITS;
+  requireThat(parent !== "", "origin", "requires parent");
+  requireThat(
+    origin.scope.length <= scopeLength,
+    "origin.scope",
+    `must have at most ${scopeLength} characters`,
+  );
+  requireThat(
+    origin.digest.length <= digestLength,
+    "origin.digest",
+    `must have at most ${digestLength} characters`,
+  );
+  return origin;
 }
 
 /** An empty key is usually a missing tenant id. Ignoring it would exempt the task from its limits. */

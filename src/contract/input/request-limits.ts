@@ -36,20 +36,26 @@ export const STEP_LIMITS = {
   nameLength: 256,
   /** In UTF-16 code units. Leaves room for the number of any slot, so that no SDK shortens the name of its wait. */
   queuedNameLength: 250,
+  /** In UTF-16 code units, of a call or a child. */
+  scopeLength: 1_024,
+  /** Also of an idempotency key. */
+  digestLength: 128,
+  /** Of the reason of a stop. */
+  reasonBytes: 16_384,
   /** Of an event. value-limits.ts has the limit for a step. */
   eventValueBytes: 1_048_576,
-  /** Per task, including waits. */
+  /** Per task: the outcomes of steps and waits. */
   steps: 10_000,
   stepBytes: 64 * 1_048_576,
   /** Per task. */
   events: 10_000,
   eventBytes: 8 * 1_048_576,
-  /** Per task, for names with the reserved prefix. These do not count toward the limits above. */
+  /** Per task, for other facts and for names with the reserved prefix. These do not count toward the limits above. */
   reservedSteps: 40_000,
   reservedStepBytes: 16 * 1_048_576,
   reservedEvents: 40_000,
   reservedEventBytes: 32 * 1_048_576,
-  /** Sleeps and events that a task waits for at the same time. */
+  /** Sleeps, events and retries that a task waits for at the same time. Also the children that it can name. */
   openWaits: 1_000,
   stepsPerCall: 1_000,
 } as const;

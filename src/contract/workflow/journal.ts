@@ -22,8 +22,8 @@ export interface CallState {
   readonly name: string;
   /** Its first fact, which has its scope. */
   readonly first: Entry;
-  /** The number of its first fact in the journal. */
-  readonly position: number;
+  /** The number of its first fact in the journal. Infinity for an invocation that was discarded and has not restarted. */
+  position: number;
   status: CallStatus;
   reversal: Reversal;
   /** Its latest STARTED fact. */
@@ -36,6 +36,8 @@ export interface CallState {
   readonly salt: string;
   key: string;
   digest: string;
+  /** INVOKE: the ID of the child of its first generation, once that has started. */
+  firstChildId: string;
   failedTries: number;
   wakeAtMs?: number | undefined;
   /** A try has started, and has not ended. */
@@ -44,8 +46,10 @@ export interface CallState {
   isUncertain: boolean;
   /** Its effect was reversed, or an operator has confirmed that it has none. It gets a new key when it runs again. */
   isUndone: boolean;
-  /** A retry has discarded its outcome. The child of such an invocation continues if it has failed. */
-  isReopened: boolean;
+  /** When a retry last discarded its outcome. The child of an invocation continues if it had failed by then. */
+  reopenedAtMs?: number | undefined;
+  /** It declares nothing, and an operator has chosen to keep its effect. It then counts as final. */
+  isKept: boolean;
   isResolved: boolean;
   isSeen: boolean;
   isFatal: boolean;
@@ -59,6 +63,7 @@ const NO_OUTCOME = {
   failedTries: 0,
   wakeAtMs: undefined,
   isTrying: false,
+  isKept: false,
   isResolved: false,
   isSeen: false,
   isFatal: false,
@@ -72,11 +77,15 @@ export class Journal {
   stop: Entry | undefined;
   /** The fence of the last retry that followed a rollback or discarded calls, or 0. */
   restartFence = 0;
-  /** By type: the fence up to which an operator has accepted the children as they are. */
+  /** By type or ID: the fence up to which an operator has accepted the children as they are. */
   readonly acceptedChildren = new Map<string, number>();
   /** Every failed try and every finished undo, even if a retry has discarded its call. */
   readonly history: Entry[] = [];
   readonly #calls = new Map<string, CallState>();
+  /** By child ID: its invocation, and the number of the fact that last started it. */
+  readonly #invocations = new Map<string, { readonly call: CallState; readonly at: number }>();
+  /** The number of the last ROLLBACK_STARTED fact. */
+  #rollbackAt = 0;
   #hasRolledBack = false;
   #length = 0;
 
@@ -96,6 +105,16 @@ export class Journal {
 
   find(kind: CallKind, name: string): CallState | undefined {
     return this.#calls.get(idOf(kind, name));
+  }
+
+  /** The call that has invoked a child, in any generation. */
+  invocationOf(childId: string): CallState | undefined {
+    return this.#invocations.get(childId)?.call;
+  }
+
+  /** Whether a rollback has started since the child was last invoked. Only the handler may then start it again. */
+  isRolledBack(childId: string): boolean {
+    return (this.#invocations.get(childId)?.at ?? Infinity) < this.#rollbackAt;
   }
 
   /** The position from which a retry from this step discards calls. A step begins with the steps nested in it. */
@@ -128,16 +147,30 @@ export class Journal {
       call.reversal = fact.reversal;
       call.key = fact.key || call.key;
       call.digest = fact.digest || call.digest;
-      call.wakeAtMs = fact.delayMs === undefined ? fact.wakeAtMs : atMs + fact.delayMs;
+      if (fact.type === FactType.STARTED || fact.type === FactType.TRY_FAILED)
+        call.wakeAtMs = fact.delayMs === undefined ? fact.wakeAtMs : atMs + fact.delayMs;
       if (fact.type === FactType.STARTED) this.#start(call, entry);
       else this.#endTry(call, entry);
     }
   }
 
   #start(call: CallState, entry: Entry): void {
-    call.isUncertain ||= call.isTrying && call.kind === CallKind.STEP;
+    const { childId } = entry.fact;
+    // The outcome of a child covers all of its runs, whereas a step's interrupted try stays unknown.
+    call.isUncertain = call.kind === CallKind.STEP && (call.isUncertain || call.isTrying);
     Object.assign(call, { status: CallStatus.OPEN, start: entry, end: undefined, order: 0 });
-    call.isTrying = true;
+    Object.assign(call, { isTrying: true, isSeen: false, isFatal: false });
+    if (call.position === Infinity) this.#moveToEnd(call);
+    if (childId === "") return;
+    call.firstChildId ||= childId;
+    this.#invocations.set(childId, { call, at: this.#length });
+  }
+
+  #moveToEnd(call: CallState): void {
+    const id = idOf(call.kind, call.name);
+    call.position = this.#length;
+    this.#calls.delete(id);
+    this.#calls.set(id, call);
   }
 
   #endTry(call: CallState, entry: Entry): void {
@@ -162,6 +195,7 @@ export class Journal {
 
   #startRollback(): void {
     this.isRollingBack = true;
+    this.#rollbackAt = this.#length;
     this.stop = undefined;
   }
 
@@ -170,30 +204,36 @@ export class Journal {
     this.#hasRolledBack = true;
   }
 
-  #retry({ fence }: Entry, fromStep: string): void {
+  #retry({ fence, atMs }: Entry, fromStep: string): void {
     this.stop = undefined;
+    for (const call of this.#calls.values()) if (isBetweenTries(call)) resetTries(call);
     if (this.isRollingBack) {
-      for (const call of this.#calls.values()) if (blocksRollback(call)) reopen(call);
+      for (const call of this.#calls.values()) if (blocksRollback(call)) reopen(call, atMs);
       return;
     }
     if (this.#hasRolledBack || fromStep !== "") this.restartFence = fence;
     this.#hasRolledBack = false;
-    if (fromStep !== "") this.#discard(this.positionOf(fromStep) ?? Infinity, fence);
+    if (fromStep !== "") this.#discard(fromStep, fence, atMs);
     for (const [id, call] of this.#calls) {
       if (call.kind === CallKind.UNDO) this.#calls.delete(id);
       else if (call.isUndone) renew(call);
-      else if (isFailure(call) && !call.isSeen) reopen(call);
+      else if (isFailure(call) && !call.isSeen) reopen(call, atMs);
       call.isFatal = false;
     }
   }
 
-  /** An invocation keeps its child. */
-  #discard(from: number, fence: number): void {
+  /** An invocation keeps its child. The steps that enclose the named one run again, or nothing would reach it. */
+  #discard(fromStep: string, fence: number, atMs: number): void {
+    const from = this.positionOf(fromStep) ?? Infinity;
     this.salt = `retried:${fence}`;
     for (const [id, call] of this.#calls) {
-      if (call.position < from) continue;
-      if (call.kind === CallKind.INVOKE) reopen(call);
-      else this.#calls.delete(id);
+      if (call.position < from) {
+        if (call.kind === CallKind.STEP && fromStep.startsWith(`${keyNameOf(call)}/`))
+          reopen(call, atMs);
+      } else if (call.kind === CallKind.INVOKE) {
+        reopen(call, atMs);
+        call.position = Infinity;
+      } else this.#calls.delete(id);
     }
   }
 
@@ -205,9 +245,14 @@ export class Journal {
       return;
     }
     const call = this.#callOf(entry);
+    if (call.firstChildId !== "") this.acceptedChildren.set(call.firstChildId, entry.fence);
+    if (isDone && entry.value === "" && this.#onlyKeepsChild(call)) {
+      call.isResolved = true;
+      return;
+    }
     call.isUncertain = call.isTrying = false;
     if (isDone) this.#confirm(call, entry);
-    else if (kind === CallKind.UNDO) reopen(call);
+    else if (kind === CallKind.UNDO) reopen(call, entry.atMs);
     else if (call.status === CallStatus.FAILED) call.isUndone = true;
     else if (!this.isRollingBack) renew(call);
     else {
@@ -217,14 +262,23 @@ export class Journal {
     call.isResolved = true;
   }
 
+  /** Whether the task can have stopped at this call only because the data of its child has changed. */
+  #onlyKeepsChild({ firstChildId, status, isSeen }: CallState): boolean {
+    const isPassable = status === CallStatus.UNSPECIFIED || isSeen;
+    return firstChildId !== "" && !this.isRollingBack && isPassable;
+  }
+
   /** To confirm a step that declared nothing is to keep its effect, and so everything before it. */
   #confirm(call: CallState, entry: Entry): void {
     const hasResult = call.status === CallStatus.COMPLETED;
-    if (hasResult && this.isRollingBack && call.reversal === Reversal.UNSPECIFIED)
-      call.reversal = Reversal.FINAL;
+    call.isKept ||= hasResult && this.isRollingBack && call.reversal === Reversal.UNSPECIFIED;
     if (call.kind === CallKind.UNDO) this.history.push(entry);
-    if (!hasResult) this.#end(call, CallStatus.COMPLETED, entry);
-    else if (entry.value !== "") call.end = entry;
+    if (hasResult) {
+      if (entry.value !== "") call.end = entry;
+      return;
+    }
+    call.isUndone = false;
+    this.#end(call, CallStatus.COMPLETED, entry);
   }
 
   #callOf(first: Entry): CallState {
@@ -240,9 +294,9 @@ export class Journal {
       salt: this.salt,
       key: "",
       digest: "",
+      firstChildId: "",
       isUncertain: false,
       isUndone: false,
-      isReopened: false,
     };
     this.#calls.set(idOf(kind, name), call);
     return call;
@@ -277,6 +331,16 @@ export function idOf(kind: CallKind, name: string): string {
   return `${kind} ${name}`;
 }
 
+/** Changing this would repeat the effects of unfinished steps. */
+export function keyNameOf({ name, generation }: Pick<CallState, "name" | "generation">): string {
+  return generation === 1 ? name : `${name}~${generation}`;
+}
+
+/** The name by which an operator refers to a call. */
+export function stepNameOf({ kind, name }: Pick<CallState, "kind" | "name">): string {
+  return kind === CallKind.UNDO ? UNDO_PREFIX + name : name;
+}
+
 /** Whether operators see the call, and can retry from it. */
 export function isAddressable({ kind }: Pick<CallState, "kind">): boolean {
   return ![CallKind.UNDO, CallKind.PATCH, CallKind.NOW, CallKind.TIMER].includes(kind);
@@ -287,26 +351,30 @@ export function isFailure({ status, end }: CallState): boolean {
 }
 
 /** Whether the next try of a failed call could let a stopped rollback continue. */
-function blocksRollback(call: CallState): boolean {
-  if (call.status !== CallStatus.FAILED || call.isUndone) return false;
-  if (call.kind === CallKind.UNDO || call.first.fact.scope.startsWith(UNDO_PREFIX)) return true;
-  return (
-    call.kind === CallKind.STEP &&
-    !call.isSeen &&
-    (call.isUncertain || call.reversal === Reversal.FINAL)
-  );
+export function blocksRollback(call: CallState): boolean {
+  if (call.status !== CallStatus.FAILED || call.isUndone || call.isSeen) return false;
+  if (call.kind === CallKind.UNDO || call.first.fact.isNested) return true;
+  return call.kind === CallKind.STEP && (call.isUncertain || call.reversal === Reversal.FINAL);
+}
+
+function isBetweenTries({ status, failedTries }: CallState): boolean {
+  return status === CallStatus.OPEN && failedTries > 0;
+}
+
+function resetTries(call: CallState): void {
+  Object.assign(call, { failedTries: 0, wakeAtMs: undefined });
 }
 
 /** The call runs again with the same key. If it may have taken effect, a rollback must still finish it. */
-function reopen(call: CallState): void {
+function reopen(call: CallState, reopenedAtMs: number): void {
   const { start, isUncertain, kind } = call;
   const mustFinish = kind === CallKind.STEP && (isUncertain || call.reversal === Reversal.FINAL);
-  Object.assign(call, NO_OUTCOME, { isReopened: true });
+  Object.assign(call, NO_OUTCOME, { reopenedAtMs });
   if (mustFinish) Object.assign(call, { status: CallStatus.OPEN, start });
 }
 
 /** The call runs again with a new key. */
 function renew(call: CallState): void {
   Object.assign(call, NO_OUTCOME, { key: "", digest: "", generation: call.generation + 1 });
-  call.isUndone = call.isUncertain = call.isReopened = false;
+  Object.assign(call, { isUndone: false, isUncertain: false, reopenedAtMs: undefined });
 }

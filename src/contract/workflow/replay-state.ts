@@ -7,7 +7,8 @@ import {
   Reversal,
   type SyncWorkflowResponse,
 } from "../../gen/mesh/v1/workflow.js";
-import { type CallState, type Journal, UNDO_PREFIX } from "./journal.js";
+import { type CallState, isAddressable, type Journal, keyNameOf, UNDO_PREFIX } from "./journal.js";
+import { childIdOf } from "./known-children.js";
 import { planRollback } from "./rollback-plan.js";
 
 export type ReplayState = Pick<
@@ -16,7 +17,7 @@ export type ReplayState = Pick<
 >;
 
 /**
- * The caller adds what depends on children: `ready`, and the `childId` of an invocation whose generation is above 1.
+ * The caller adds `ready`, which depends on the children.
  * @param events all that the task has received
  */
 export function replayStateOf(
@@ -49,17 +50,14 @@ export function replayStateOf(
   };
 }
 
-/** Changing this would repeat the effects of unfinished steps. */
-export function keyNameOf({ name, generation }: Pick<CallState, "name" | "generation">): string {
-  return generation === 1 ? name : `${name}~${generation}`;
-}
-
-/** Whether the call shows how far its scope has come. */
-function isPassed({ kind, status, first }: CallState): boolean {
+/** Whether the call shows how far its scope has come. An operator can take a call out by resolving it as not done. */
+function isPassed(call: CallState): boolean {
+  const isTakenOut = call.status === CallStatus.FAILED && call.isUndone;
   return (
-    status !== CallStatus.UNSPECIFIED &&
-    !first.fact.isInserted &&
-    ![CallKind.UNDO, CallKind.PATCH, CallKind.NOW, CallKind.TIMER].includes(kind)
+    isAddressable(call) &&
+    call.status !== CallStatus.UNSPECIFIED &&
+    !call.first.fact.isInserted &&
+    !isTakenOut
   );
 }
 
@@ -69,7 +67,7 @@ function withScope(state: CallState): [string, CallState] {
 
 function callOf(state: CallState): Call {
   const { kind, name, status, order, reversal, key, digest, failedTries, wakeAtMs } = state;
-  const { scope, isInserted, childId } = state.first.fact;
+  const { scope, isInserted } = state.first.fact;
   return {
     kind,
     name,
@@ -86,7 +84,7 @@ function callOf(state: CallState): Call {
     digest,
     failedTries,
     wakeAtMs,
-    childId: state.start?.fact.childId ?? childId,
+    childId: childIdOf(state),
     isResolved: state.isResolved,
     isSeen: state.isSeen,
     hasFailures: state.end?.fact.hasFailures === true,

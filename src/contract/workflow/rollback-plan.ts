@@ -7,7 +7,7 @@ import {
   type RollbackPlan,
   type Stop,
 } from "../../gen/mesh/v1/workflow.js";
-import { type CallState, type Journal, UNDO_PREFIX } from "./journal.js";
+import { blocksRollback, type CallState, type Journal, stepNameOf } from "./journal.js";
 
 export function planRollback(journal: Journal, taskId: string): RollbackPlan {
   const effects = journal.calls.filter(mayHaveEffect);
@@ -15,8 +15,10 @@ export function planRollback(journal: Journal, taskId: string): RollbackPlan {
   const undos = effects
     .filter((call) => call.status === CallStatus.COMPLETED && call.reversal === Reversal.UNDO)
     .sort((a, b) => b.order - a.order);
-  const finals = effects.filter(({ reversal }) => reversal === Reversal.FINAL);
-  const isFinal = finals.some(({ status }) => status === CallStatus.COMPLETED);
+  const isFinal = effects.some(
+    ({ status, reversal, isKept }) =>
+      isKept || (status === CallStatus.COMPLETED && reversal === Reversal.FINAL),
+  );
   const stop = unfinished.length > 0 || isFinal ? undefined : obstacleOf(journal, effects, undos);
   return {
     unfinished,
@@ -28,7 +30,11 @@ export function planRollback(journal: Journal, taskId: string): RollbackPlan {
 
 /** The command with which an operator resolves a step. */
 export function resolveCommand(taskId: string, step: string): string {
-  return `taskmesh resolve ${taskId} '${step.replaceAll("'", String.raw`'\''`)}'`;
+  return `taskmesh resolve ${taskId} ${shellWord(step)}`;
+}
+
+export function shellWord(text: string): string {
+  return `'${text.replaceAll("'", String.raw`'\''`)}'`;
 }
 
 interface Obstacle {
@@ -57,7 +63,8 @@ function obstacleOf(
       return {
         call,
         problem: "is final and has failed, so nothing before it was undone",
-        remedy: (resolve) => `fix it and retry the task, or roll back with ${resolve} --not-done`,
+        remedy: (resolve) =>
+          `${blocksRollback(call) ? "fix it and retry the task, or " : ""}roll back with ${resolve} --not-done`,
       };
     if (isUndeclared && status === CallStatus.COMPLETED)
       return {
@@ -82,17 +89,17 @@ function obstacleOf(
 }
 
 function stopAt({ call: { kind, name }, problem, remedy }: Obstacle, taskId: string): Stop {
-  const step = kind === CallKind.UNDO ? UNDO_PREFIX + name : name;
+  const step = stepNameOf({ kind, name });
   const reason = `step ${JSON.stringify(step)} ${problem}: ${remedy(resolveCommand(taskId, step))}`;
   return { kind, name, reason, isRecorded: false };
 }
 
 /** A nested step is part of the step that encloses it. */
-function mayHaveEffect({ kind, first, status, isUndone }: CallState): boolean {
+function mayHaveEffect({ kind, first, status, isUndone, isUncertain }: CallState): boolean {
   return (
     (kind === CallKind.STEP || kind === CallKind.INVOKE) &&
     !first.fact.isNested &&
-    status !== CallStatus.UNSPECIFIED &&
+    (status !== CallStatus.UNSPECIFIED || isUncertain) &&
     !isUndone
   );
 }

@@ -114,6 +114,8 @@ export interface LeaderTaskOperations {
     timeoutMs: number,
   ): Promise<ResponseOf<"recordSteps">>;
   sendEvent(request: RequestOf<"sendEvent">): Promise<ResponseOf<"sendEvent">>;
+  /** Ends an attempt whose worker cannot read the task's journal. */
+  takeBack(id: string, fence: number): void;
   readonly bulk: BulkTaskOperations;
 }
 
@@ -133,11 +135,17 @@ export interface TaskReads {
   /** Throws QueueError "not_found". */
   logs(request: ListTaskLogsRequest): Promise<ListTaskLogsResponse>;
   appendLog(request: RequestOf<"appendTaskLog">): Promise<ResponseOf<"appendTaskLog">>;
-  steps(request: RequestOf<"listTaskSteps">): Promise<ResponseOf<"listTaskSteps">>;
   /** Throws QueueError "not_found". */
   results(request: ListTaskResultsRequest): Promise<ListTaskResultsResponse>;
   /** Changes in log order, until `signal` is aborted or the node stops. */
   watch(request: WatchTasksRequest, signal: AbortSignal): AsyncIterable<WatchTasksResponse>;
+}
+
+/** Served by any node. */
+export interface WorkflowReads {
+  sync(request: RequestOf<"syncWorkflow">): Promise<ResponseOf<"syncWorkflow">>;
+  knownChildren(request: RequestOf<"listKnownChildren">): Promise<ResponseOf<"listKnownChildren">>;
+  steps(request: RequestOf<"listTaskSteps">): Promise<ResponseOf<"listTaskSteps">>;
 }
 
 export interface ClusterReads {
@@ -198,6 +206,7 @@ interface Submissions {
 export function taskHandlers(
   leader: LeaderTaskOperations,
   reads: TaskReads,
+  workflows: WorkflowReads,
   submissions: Submissions,
   tracing?: TracedSubmissions,
 ): Handlers<"tasks"> {
@@ -210,7 +219,9 @@ export function taskHandlers(
     listTasks: (request) => reads.list(request),
     listTaskLogs: (request) => reads.logs(request),
     appendTaskLog: (request) => reads.appendLog(request),
-    listTaskSteps: (request) => reads.steps(request),
+    listTaskSteps: (request) => workflows.steps(request),
+    syncWorkflow: (request) => workflows.sync(request),
+    listKnownChildren: (request) => workflows.knownChildren(request),
     recordSteps: (request, context) => leader.recordSteps(request, timeLeftMs(context)),
     sendEvent: (request) => leader.sendEvent(request),
     listTaskResults: (request) => reads.results(request),

@@ -168,7 +168,7 @@ function handlerAccess(
     sendEvent: (request) => server().sendEvent(request),
     cancel: (request) => server().cancel(request),
     retry: (request) => server().retry(request),
-    listSteps: (request) => reads.steps(request),
+    listSteps: (request) => server().listSteps(request),
     listResults: (request) => reads.results(request),
     submit: (item, signal) =>
       server().submissions.submitOne(item, { ...detachedContext(Infinity), signal }),

@@ -27,6 +27,7 @@ import {
   clusterHandlers,
   type Handlers,
   taskHandlers,
+  type WorkflowReads,
   type LeaderTaskOperations,
 } from "../api/handlers.js";
 import {
@@ -58,6 +59,8 @@ import type { NodeParts } from "./node-parts.js";
 import { createPresenceService } from "./node-presence.js";
 import type { NodeStatistics } from "./node-statistics.js";
 import { replicateTokens } from "./node-tokens.js";
+import { type LeaderCalls, NodeWorkflowReads } from "../reads/workflow-reads.js";
+import { attemptFinishedError } from "../../contract/errors.js";
 import { retainedReader } from "../reads/retained-reads.js";
 
 interface ServedParts {
@@ -80,6 +83,9 @@ export interface NodeServer extends GrpcServer {
   /** Forwards the steps of this node's own handlers to the leader. */
   readonly recordSteps: (request: RecordStepsRequest) => Promise<RecordStepsResponse>;
   readonly sendEvent: (request: SendEventRequest) => Promise<SendEventResponse>;
+  readonly syncWorkflow: WorkflowReads["sync"];
+  readonly listKnownChildren: WorkflowReads["knownChildren"];
+  readonly listSteps: WorkflowReads["steps"];
   readonly cancel: (request: RequestOf<"cancelTask">) => Promise<unknown>;
   readonly retry: (request: RequestOf<"retryTask">) => Promise<unknown>;
 }
@@ -118,11 +124,19 @@ export async function serveNode(
   });
   const submissions = new SubmissionForwarder(tasks, forwarder, failover);
   const tokens = replicateTokens(parts, node, forwarder);
+  const { leader, ...calls } = stepCalls(tasks, forwarder);
+  const workflows = new NodeWorkflowReads({
+    reader: node.redis.reader,
+    waitForAcknowledged: () => reads.waitForAcknowledged(),
+    leader,
+    version: () => node.machine.version.active,
+    now,
+  });
   const routing = { forwarder, reads, log };
   // Monitoring calls must report an outage instead of avoiding it.
   const waiting = { ...routing, failover, fitness };
   const services = [
-    serveOperations("tasks", taskHandlers(tasks, reads, submissions, spans?.calls), {
+    serveOperations("tasks", taskHandlers(tasks, reads, workflows, submissions, spans?.calls), {
       ...waiting,
       readRetained: retainedReader(node),
     }),
@@ -159,7 +173,12 @@ export async function serveNode(
     ...server,
     clients,
     submissions,
-    ...stepCalls(tasks, forwarder),
+    ...calls,
+    cancel: leader.cancel,
+    retry: leader.retry,
+    listSteps: (request) => workflows.steps(request),
+    syncWorkflow: (request) => workflows.sync(request),
+    listKnownChildren: (request) => workflows.knownChildren(request),
     close: (graceMs) => {
       chaos?.close();
       presence.stop();
@@ -169,11 +188,11 @@ export async function serveNode(
   };
 }
 
-/** The calls with which this node's own handlers reach the leader. */
+/** The calls with which this node's own handlers and workflow reads reach the leader. */
 function stepCalls(
   tasks: LeaderTaskOperations,
   forwarder: Forwarder,
-): Pick<NodeServer, "recordSteps" | "sendEvent" | "cancel" | "retry"> {
+): Pick<NodeServer, "recordSteps" | "sendEvent"> & { readonly leader: LeaderCalls } {
   const onLeader = <Name extends UnaryName>(
     name: Name,
     request: RequestOf<Name>,
@@ -193,8 +212,15 @@ function stepCalls(
       })),
     );
   return {
-    cancel: (request) => change("cancelTask", request),
-    retry: (request) => change("retryTask", request),
+    leader: {
+      cancel: (request) => change("cancelTask", request),
+      retry: (request) => change("retryTask", request),
+      takeBack: (request) =>
+        onLeader("listTaskSteps", request, async ({ id, fence }) => {
+          tasks.takeBack(id, fence);
+          throw attemptFinishedError(id, fence);
+        }),
+    },
     recordSteps: (request) =>
       onLeader("recordSteps", request, (one) => tasks.recordSteps(one, DEFAULT_CALL_TIMEOUT_MS)),
     sendEvent: (request) => onLeader("sendEvent", request, (one) => tasks.sendEvent(one)),

@@ -42,6 +42,7 @@ export function leaderTaskOperations(
   const changes = new TaskChanges({
     ...options,
     slackMs: () => raft.slackMs,
+    version: () => node.machine.version.active,
   });
   const family = new FamilyChanges({ ...options, changes });
   const explainer = new TaskExplainer(node, reads);
@@ -57,6 +58,7 @@ export function leaderTaskOperations(
     creditBytes,
     cancel: (request) => (request.descendants === true ? family : changes).cancel(request),
     retry: (request) => {
+      if (request.resolution !== undefined) return changes.resolve(request, request.resolution);
       if (request.failed === true) return family.retryFailed(request);
       const includesFamily = request.dependents === true && request.fromStep === undefined;
       return (includesFamily ? family : changes).retry(request);
@@ -76,6 +78,7 @@ export function leaderTaskOperations(
       if (!response.created) await requireSameEvent(options.reader, request);
       return response;
     },
+    takeBack: (id, fence) => leadership.requireLeader().attempts.takeBack(id, fence),
     bulk: new BulkChanges({ ...options, changes, family }),
   };
 }

@@ -29,12 +29,7 @@ import type {
   ListTaskLogsRequest,
   ListTaskLogsResponse,
 } from "../../gen/mesh/v1/task_log.js";
-import {
-  attemptFinishedError,
-  QueueError,
-  requireThat,
-  taskNotFound,
-} from "../../contract/errors.js";
+import { QueueError, requireThat, taskNotFound } from "../../contract/errors.js";
 import { MAX_APPENDED_LENGTH, MAX_APPENDED_LINES } from "../../contract/jobs.js";
 import type { AppliedIndexWatch } from "../../queue/redis/apply/applied-index-watch.js";
 import { isRedisFailure, RedisBehind, RedisDamaged } from "../../queue/redis/errors.js";
@@ -46,8 +41,6 @@ import { EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.j
 import { taskFromLog } from "../../queue/task/task-from-log.js";
 import { NodeStopped, NoLeader, type RaftNode } from "../../raft/index.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
-import { checkFromStep, undoUnsupportedError } from "../../queue/task/step-rules.js";
-import { publicPage } from "../../queue/redis/steps/step-listing.js";
 import { BRIEF_CATCH_UP_TIMEOUT_MS, highestSeenIndex, recentIndex } from "./catch-up.js";
 import { FinishWaiter } from "./finish-waiter.js";
 import type { TaskEvents } from "./task-events.js";
@@ -58,8 +51,6 @@ import {
   taskFilterOf,
 } from "../../queue/redis/search/request-filter.js";
 import type { TaskFeed } from "./task-feed.js";
-import type { ListTaskStepsRequest, ListTaskStepsResponse } from "../../gen/mesh/v1/steps.js";
-import { needsUndoSupport } from "../../queue/state/step-markers.js";
 import { asUnavailable, throwApiError } from "../../queue/redis/api-errors.js";
 
 const DEFAULT_PAGE_SIZE = 50;
@@ -77,7 +68,7 @@ export interface TaskReadsOptions {
   readonly machine: Pick<QueueMachine, "appliedIndex" | "definitions" | "table">;
   readonly reader: Pick<
     TaskReader,
-    "readAtIndex" | "getTask" | "getSteps" | "list" | "count" | "deadLetterGroups"
+    "readAtIndex" | "getTask" | "list" | "count" | "deadLetterGroups"
   > & { readonly family: Pick<TaskReader["family"], "results"> };
   readonly logs: Pick<LogReader, "read">;
   readonly logWriter: Pick<LogWriter, "append">;
@@ -224,36 +215,6 @@ export class NodeTaskReads implements TaskReads {
     if (count !== undefined) return { count };
     const message = "the lines were not written, because Redis does not have the task";
     throw new QueueError("redis_unavailable", message, { retryAfterMs: RETRY_AFTER_MS });
-  }
-
-  /**
-   * A page of a task's steps. Steps of earlier attempts precede the fence in the log, so a replay needs no
-   * round trip to the leader. Any other read needs one, because the steps of a first attempt are acknowledged
-   * before Redis has them.
-   */
-  async steps({
-    id,
-    fence,
-    cursor,
-    fromStep,
-    supportsUndo = false,
-  }: ListTaskStepsRequest): Promise<ListTaskStepsResponse> {
-    const { reader, machine } = this.#options;
-    if (fromStep !== undefined) checkFromStep(fromStep);
-    const running = machine.table.get(id);
-    const isReplay = running?.fence === fence && running.assignment.resumed === true;
-    const requiredIndex = isReplay ? fence : await this.#readIndex();
-    await this.#waitForRedis(requiredIndex);
-    const read = async (at: string): Promise<ListTaskStepsResponse> => {
-      const stored = await this.#readAt(requiredIndex, () => reader.getSteps(id, at));
-      if (fence !== 0 && stored?.runningFence !== fence) throw attemptFinishedError(id, fence);
-      if (stored === undefined) throw taskNotFound(id);
-      if (fence === 0) return stored.page;
-      if (!supportsUndo && stored.page.steps.some(needsUndoSupport)) throw undoUnsupportedError(id);
-      return { ...stored.page, suspendedFence: stored.suspendedFence };
-    };
-    const preview = fromStep === undefined ? undefined : { id, fromStep };
-    return fence === 0 ? publicPage(cursor, read, preview) : read(cursor);
   }
 
   /**

@@ -20,6 +20,8 @@ import {
 import { contextOf } from "../../platform/tracing/propagation.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { StepKind, type StepWrite } from "../../gen/mesh/v1/steps.js";
+import { CallKind, FactType } from "../../gen/mesh/v1/workflow.js";
+import { stepNameOf } from "../../contract/workflow/journal.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
 
 /** The workers that are attached to the leader. */
@@ -83,19 +85,16 @@ export class AttemptSpans {
   }
 
   /** Records a step under the span of its attempt. The span of a wait marks only its start. */
-  recordStep(
-    { taskId, fence, kind, name, durationMs }: StepWrite,
-    running: RunningTask | undefined,
-    workers: LeaderWorkers,
-  ): void {
+  recordStep(step: StepWrite, running: RunningTask | undefined, workers: LeaderWorkers): void {
+    const { taskId, fence } = step;
     const task = this.#tasks.get(taskId);
     const attempt = task && attemptContext(task.traceparent, taskId, fence);
-    if (task === undefined || attempt === undefined || name.startsWith(RESERVED_STEP_PREFIX))
-      return;
-    const isRun = kind === StepKind.RUN;
+    const span = stepSpanOf(step);
+    if (task === undefined || attempt === undefined || span === undefined) return;
+    const { verb, name, durationMs } = span;
+    const isRun = verb === "step";
     const isWorkerTraced = hasOwnSpans(running, workers);
     if (isRun && isWorkerTraced) return;
-    const verb = isRun ? "step" : kind === StepKind.SLEEP ? "sleep" : "wait";
     const nowMs = Date.now();
     const attributes = {
       [spanAttribute.messageId]: taskId,
@@ -250,4 +249,28 @@ export class TracedTasks {
   untrack(id: string): void {
     if (this.#byId.size > 0) this.#byId.delete(id);
   }
+}
+
+interface StepSpan {
+  readonly verb: "step" | "sleep" | "wait";
+  readonly name: string;
+  /** How long the step ran, or the limit of the wait. */
+  readonly durationMs: number | undefined;
+}
+
+/** Only a completed step and the start of a wait have a span. */
+function stepSpanOf(step: StepWrite): StepSpan | undefined {
+  if (step.fact === undefined) return oldStepSpanOf(step);
+  const { type, kind, name, durationMs, delayMs } = step.fact;
+  if (type === FactType.COMPLETED && (kind === CallKind.STEP || kind === CallKind.UNDO))
+    return { verb: "step", name: stepNameOf(step.fact), durationMs };
+  if (type !== FactType.STARTED || (kind !== CallKind.SLEEP && kind !== CallKind.EVENT))
+    return undefined;
+  return { verb: kind === CallKind.SLEEP ? "sleep" : "wait", name, durationMs: delayMs };
+}
+
+function oldStepSpanOf({ kind, name, durationMs }: StepWrite): StepSpan | undefined {
+  if (name.startsWith(RESERVED_STEP_PREFIX)) return undefined;
+  const verb = kind === StepKind.RUN ? "step" : kind === StepKind.SLEEP ? "sleep" : "wait";
+  return { verb, name, durationMs };
 }

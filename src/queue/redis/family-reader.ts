@@ -1,12 +1,15 @@
 // Reads the relatives of a task: its children, its dependencies and the tasks that its failure cancelled.
-import { TaskStatus } from "../../gen/mesh/v1/task.js";
+import { type TaskDefinition, TaskStatus } from "../../gen/mesh/v1/task.js";
 import {
   type ListTaskResultsRequest,
   type ListTaskResultsResponse,
   type RelatedResult,
   TaskRelation,
 } from "../../gen/mesh/v1/task_family.js";
-import { decryptTask } from "../../security/encryption/decrypt.js";
+import type { KnownChild } from "../../gen/mesh/v1/workflow.js";
+import { decryptDefinition, decryptTask } from "../../security/encryption/decrypt.js";
+import { DecryptionError } from "../../security/encryption/keyring.js";
+import { payloadText } from "../../wire/payload.js";
 import { readDescendants, type Relatives } from "./descendant-reader.js";
 import { readAll, readValues } from "./checked-reads.js";
 import { runPipeline, Keyspace, chunksOf } from "./keyspace.js";
@@ -20,6 +23,7 @@ const MAX_PAGE_BYTES = 2 * 1_048_576;
 /** The message of `cancel_dependent` in dependencies.lua. */
 const FAILED_DEPENDENCY = /^the task (\S+), which it waited for/;
 const IDS_PER_READ = 1_000;
+const CHILDREN_PER_PAGE = 2_000;
 
 const NO_CHILDREN = { total: 0, completed: 0, dead: 0, cancelled: 0 };
 const OMISSION_MESSAGES = {
@@ -39,6 +43,8 @@ export interface CancelledDependents {
   /** False if the failure was still propagating during the read. */
   readonly isComplete: boolean;
 }
+
+type StoredChild = Omit<KnownChild, "isRequired" | "isChecked"> & { readonly sequence: number };
 
 interface CancelledTask extends IndexedTask {
   readonly isSettled: boolean;
@@ -64,23 +70,79 @@ export class FamilyReader extends Keyspace {
    * @throws InvalidCursor, QueueError "overloaded"
    */
   async results(query: ResultsQuery): Promise<ListTaskResultsResponse | undefined> {
-    const { keys } = this;
-    const relatives =
-      query.relation === TaskRelation.DESCENDANTS
-        ? await readDescendants(this, query)
-        : await this.#directRelatives(query);
+    const relatives = await this.relatives(query);
     if (relatives === undefined) return undefined;
     const { state, tasks, nextCursor, index } = relatives;
-    const rows = await this.#readWithinBytes(
-      tasks.map(({ id }) => [keys.task(id), keys.result(id)]),
-      MAX_PAGE_BYTES,
-    );
+    const results = await this.leadingResults(tasks.map(({ id }) => id));
     return {
-      results: rows.map((row, i) => this.#resultOf(tasks[i]?.id ?? "", row)),
-      nextCursor: rows.length < tasks.length ? (tasks[rows.length - 1]?.cursor ?? "") : nextCursor,
+      results,
+      nextCursor:
+        results.length < tasks.length ? (tasks[results.length - 1]?.cursor ?? "") : nextCursor,
       index,
       ...countsOf(state, query.relation),
     };
+  }
+
+  /** Like `results`, but reads only the IDs. */
+  relatives(query: ResultsQuery): Promise<Relatives | undefined> {
+    return query.relation === TaskRelation.DESCENDANTS
+      ? readDescendants(this, query)
+      : this.#directRelatives(query);
+  }
+
+  /** The results of the first of these tasks: as many as fit in a page, but at least one. */
+  async leadingResults(ids: readonly string[]): Promise<RelatedResult[]> {
+    const { keys } = this;
+    const rows = await this.#readWithinBytes(
+      ids.map((id) => [keys.task(id), keys.result(id)]),
+      MAX_PAGE_BYTES,
+    );
+    return rows.map((row, at) => this.#resultOf(ids[at] ?? "", row));
+  }
+
+  /**
+   * A page of a task's own children. Only a child without an origin has its data, unless that cannot be decrypted.
+   * @param sequence the task's
+   * @throws InvalidCursor
+   */
+  async submitted(
+    id: string,
+    sequence: number,
+    cursor: string,
+  ): Promise<{ readonly children: StoredChild[]; readonly nextCursor: string }> {
+    const above = cursor === "" ? sequence : decodeCursor(cursor);
+    const { tasks, isExhausted } = await this.children(id, above, CHILDREN_PER_PAGE);
+    const children: StoredChild[] = [];
+    let bytes = 0;
+    for (const [childId, state] of await this.#search.getStates(tasks.map((task) => task.id))) {
+      if (bytes > MAX_PAGE_BYTES)
+        return { children, nextCursor: cursorOf(children.at(-1)?.sequence) ?? "" };
+      const definition = definitionOf(state);
+      const { type, origin } = definition;
+      const data = origin === undefined ? await this.#dataOf(definition) : undefined;
+      children.push({
+        id: childId,
+        type,
+        queue: state.queue,
+        sequence: state.sequence,
+        origin,
+        data,
+      });
+      bytes += data?.length ?? 0;
+    }
+    return { children, nextCursor: isExhausted ? "" : (cursorOf(tasks.at(-1)?.sequence) ?? "") };
+  }
+
+  async #dataOf(definition: TaskDefinition): Promise<string | undefined> {
+    const [separate] =
+      definition.data.length === 0 ? await readValues(this, [this.keys.data(definition.id)]) : [];
+    try {
+      const stored = { ...definition, data: separate ?? definition.data, metadata: {} };
+      return payloadText(decryptDefinition(stored, this.keyring).data);
+    } catch (error) {
+      if (error instanceof DecryptionError) return undefined;
+      throw error;
+    }
   }
 
   async #directRelatives({
@@ -204,7 +266,8 @@ export function removedTaskResult(id: string): RelatedResult {
   return { id, type: "", queue: "", status: TaskStatus.UNSPECIFIED };
 }
 
-function countsOf(
+/** The counts of the relatives that a wait covers, and why they are incomplete, if they are. */
+export function countsOf(
   { status, options }: RunState,
   relation: TaskRelation,
 ): Pick<ListTaskResultsResponse, "children" | "incomplete"> {

@@ -34,6 +34,10 @@ export class RedisKeys extends FixedKeys {
     return this.#start.data + id;
   }
 
+  steps(id: string): string {
+    return this.#start.steps + id;
+  }
+
   result(id: string): string {
     return this.#start.resultOf + id;
   }

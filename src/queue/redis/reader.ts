@@ -42,7 +42,8 @@ import { BulkSelector } from "./search/bulk-selector.js";
 import { type GroupPage, groupDeadLetters } from "./search/dead-letter-groups.js";
 import { TaskSearch } from "./search/task-search.js";
 import { pendingTask } from "./records/task-view.js";
-import { readSteps, type StoredSteps } from "./steps/step-reader.js";
+import { readJournal, type StoredJournal } from "./steps/journal-reader.js";
+import { type OldSteps, readOldSteps } from "./steps/old-step-reader.js";
 
 /**
  * The search depth of each round: how many of the newest tasks with a key are checked for one in the right
@@ -135,12 +136,23 @@ export class TaskReader extends TaskSearch {
     return (await this.getTasks([id], isForClient))[0];
   }
 
-  /**
-   * Returns one page of a task's steps. Undefined if there is no such task.
-   * @throws InvalidCursor
-   */
-  async getSteps(id: string, cursor: string): Promise<StoredSteps | undefined> {
-    return readSteps(this, id, cursor);
+  /** See `readJournal`. */
+  getJournal(id: string, length?: number): Promise<StoredJournal | undefined> {
+    return readJournal(this, id, length);
+  }
+
+  /** The IDs among these of the tasks that have any record in their journal. */
+  async withJournal(ids: readonly string[]): Promise<string[]> {
+    const found = await readAll<number>(
+      this,
+      ids.map((id) => ["EXISTS", this.keys.steps(id)]),
+    );
+    return ids.filter((_, at) => found[at] === 1);
+  }
+
+  /** See `readOldSteps`. */
+  getOldSteps(id: string, cursor: string): Promise<OldSteps | undefined> {
+    return readOldSteps(this, id, cursor);
   }
 
   /** The time of each task's latest replay notice, newest first. A task may no longer exist. */

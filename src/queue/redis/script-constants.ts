@@ -18,6 +18,7 @@ import {
 } from "../../gen/mesh/v1/task.js";
 import { OnChildFailure } from "../../gen/mesh/v1/transaction.js";
 import { VariableOutcome } from "../../gen/mesh/v1/variable.js";
+import { FactType } from "../../gen/mesh/v1/workflow.js";
 import { RULE } from "../old-formats/rules.js";
 import { MAX_TASKS_PER_ENTRY } from "../state/committed-entry.js";
 import { STATE_LAYOUT } from "../state/snapshot-format.js";
@@ -43,6 +44,7 @@ const LIMIT = {
   RESERVED_STEP_BYTES: STEP_LIMITS.reservedStepBytes,
   RESERVED_EVENTS: STEP_LIMITS.reservedEvents,
   RESERVED_EVENT_BYTES: STEP_LIMITS.reservedEventBytes,
+  INLINE_FACT_VALUE_BYTES: 256,
   CHANGES_PER_RECORD: MAX_CHANGES_PER_RECORD,
   EXACT_WAITS: MAX_EXACT_WAITS,
   KEYED_TASKS: MAX_KEYED_TASKS,
@@ -60,6 +62,7 @@ export const SCRIPT_TABLES: Readonly<Record<string, Table>> = {
   LIMIT,
   RULE,
   ATTEMPT_OUTCOME: AttemptOutcome,
+  FACT_TYPE: FactType,
   ON_CHILD_FAILURE: OnChildFailure,
   ON_DEPENDENCY_FAILURE: OnDependencyFailure,
   VARIABLE_OUTCOME: VariableOutcome,

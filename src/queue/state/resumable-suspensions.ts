@@ -7,7 +7,7 @@ import type { CommandBatch, Release } from "../../gen/mesh/v1/command.js";
 import type { SuspensionRecord } from "../../gen/mesh/v1/snapshot.js";
 import type { AssignmentTable } from "./assignment-table.js";
 import { RULE } from "../old-formats/rules.js";
-import { MARKER } from "./step-markers.js";
+import { MARKER } from "../old-formats/worker-names.js";
 
 /** If its worker is lost within this time of a suspension, the task is replayed. */
 export const PROVISIONAL_MS = 60_000;

@@ -19,6 +19,8 @@ import {
   UNSTARTED,
 } from "../../contract/worker-protocol.js";
 import { frameworkOf } from "../../contract/jobs.js";
+import { STOPPED_ERROR } from "../../contract/workflow/journal.js";
+import { DIVERGED_ERROR } from "../old-formats/worker-names.js";
 import { suspensionProblem } from "./step-rules.js";
 import type { Suspension } from "../../gen/mesh/v1/steps.js";
 
@@ -28,12 +30,11 @@ export const PROCESS_EXITED = "the worker's process exited or closed all its con
 /** A BullMQ job may be allowed many stalls, so its delay doubles only after this many. */
 const STALLS_PER_DOUBLING = 20;
 
-/** This error starts no rollback, so that a retry continues the task once its deploy is reverted. */
-export const DIVERGED_ERROR = "ReplayDivergedError";
+const OLD_WORKER_DELAY_MS = 2_000;
 
 const UNDOS_SKIPPED: Dead = {
   error: {
-    name: "UndoFailedError",
+    name: STOPPED_ERROR,
     message:
       "the handler returned without running the undos: deploy the workflow that declared them, and retry the task",
     stack: "",
@@ -109,7 +110,8 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
       const resets = outcome.value.resetsAttempts === true;
       const attempt = resets ? 1 : running.assignment.attempt;
       if (!retryable || attempt >= maxAttempts || backoff === undefined) {
-        const skipsRollback = error?.name === DIVERGED_ERROR || undefined;
+        const skipsRollback =
+          error?.name === STOPPED_ERROR || error?.name === DIVERGED_ERROR || undefined;
         const value = { error, timedOut, skipsRollback };
         return finish(running, report, rules, { $case: "dead", value });
       }
@@ -207,6 +209,12 @@ export function endingOfRevocation(running: RunningTask): Extract<Ending, { kind
   return release(running, AttemptOutcome.HANDED_BACK, LEASE_REVOKED, 0);
 }
 
+/** The delay gives an upgraded worker a chance, and limits the cost while there is none. */
+export function endingOfOldWorker(running: RunningTask, nowMs: number): Ending {
+  const cause = "its steps need a worker of a later release than 0.6: upgrade the worker";
+  return release(running, AttemptOutcome.HANDED_BACK, cause, nowMs + OLD_WORKER_DELAY_MS);
+}
+
 /**
  * Clamps the worker's reported duration and finish time to log time, because retention depends on the finish
  * time and the worker's clock may be wrong.
@@ -282,3 +290,5 @@ function lossDelayMs(
   if (losses < 2) return 0;
   return Math.min(delayMs * 2 ** Math.min(losses - 2, MAX_DOUBLINGS), maxDelayMs);
 }
+
+export { DIVERGED_ERROR };

@@ -1,4 +1,4 @@
-// Validates steps, events and suspensions before they enter the log.
+// Validates facts, events and suspensions before they enter the log.
 import { QueueError, requireThat } from "../../contract/errors.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import {
@@ -8,23 +8,99 @@ import {
 } from "../../contract/input/request-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
 import { StepKind, type StepWrite, type Suspension } from "../../gen/mesh/v1/steps.js";
-import { MARKER } from "../state/step-markers.js";
+import {
+  CallKind,
+  type Fact,
+  FactType,
+  Reversal,
+  type Resolution,
+} from "../../gen/mesh/v1/workflow.js";
+import { isUlid } from "../../contract/input/identifiers.js";
+import { stringOf } from "../../contract/input/json-parts.js";
+import { isWakeEvent, MARKER } from "../old-formats/worker-names.js";
 import { MAX_VALUE_BYTES, tooLargeRule } from "../../contract/input/value-limits.js";
 
 const NAME_RULE = `must have 1 to ${STEP_LIMITS.nameLength} characters and no control characters`;
 const UNDOABLE_RULE = `must start with "${MARKER.undoable}" if kind is UNDOABLE`;
+const SCOPE_RULE = `must have at most ${STEP_LIMITS.scopeLength} characters`;
+const DIGEST_RULE = `must have at most ${STEP_LIMITS.digestLength} characters`;
 const DURATION_RULE = `must be at most ${SUBMISSION_LIMITS.aheadMs} ms (ten years)`;
 
-const WAKE_EVENT = new RegExp(`^${RESERVED_STEP_PREFIX}wake:\\d+$`);
+/** @throws QueueError "invalid_field" */
+export function checkStep(step: StepWrite): void {
+  const { kind, fact, value } = step;
+  requireThat(
+    (kind === StepKind.FACT) === (fact !== undefined),
+    "fact",
+    "must be set if, and only if, kind is FACT",
+  );
+  if (fact === undefined) checkOldStep(step);
+  else checkFact(fact, value);
+}
+
+function checkFact(fact: Fact, value: string): void {
+  const { type, kind, name, reversal, childId } = fact;
+  const isStop = type === FactType.STOPPED;
+  requireThat(
+    type >= FactType.STARTED && type <= FactType.STOPPED,
+    "fact.type",
+    "must be one that a worker writes",
+  );
+  requireThat(fact.sequence > 0, "fact.sequence", "must start at 1");
+  requireThat(
+    reversal >= 0 && reversal in Reversal,
+    "fact.reversal",
+    "is not a valid mesh.v1.Reversal",
+  );
+  const hasCall = kind > CallKind.UNSPECIFIED && kind < CallKind.SUBMIT;
+  const isSubject = isStop && (kind === CallKind.UNSPECIFIED || kind === CallKind.SUBMIT);
+  requireThat(hasCall || isSubject, "fact.kind", "must be the kind of a call");
+  requireThat(
+    kind === CallKind.UNSPECIFIED ? name === "" : isStepName(name),
+    "fact.name",
+    NAME_RULE,
+  );
+  for (const field of ["event", "slot"] as const)
+    requireThat(fact[field] === "" || isStepName(fact[field]), `fact.${field}`, NAME_RULE);
+  requireThat(fact.scope.length <= STEP_LIMITS.scopeLength, "fact.scope", SCOPE_RULE);
+  requireThat(fact.key.length <= STEP_LIMITS.digestLength, "fact.key", DIGEST_RULE);
+  requireThat(fact.digest.length <= STEP_LIMITS.digestLength, "fact.digest", DIGEST_RULE);
+  const needsChild = type === FactType.STARTED && kind === CallKind.INVOKE;
+  requireThat(
+    childId === "" ? !needsChild : isUlid(childId),
+    "fact.childId",
+    "must be the id of a task",
+  );
+  requireThat((fact.delayMs ?? 0) <= SUBMISSION_LIMITS.aheadMs, "fact.delayMs", DURATION_RULE);
+  checkValue(name, value);
+  if (!isStop) return;
+  const isReason =
+    Buffer.byteLength(value) <= STEP_LIMITS.reasonBytes && stringOf(value) !== undefined;
+  requireThat(
+    isReason,
+    "value",
+    `must be a JSON string of at most ${STEP_LIMITS.reasonBytes} bytes for a stop`,
+  );
+}
 
 /** @throws QueueError "invalid_field" */
-export function checkStep({ kind, name, value, durationMs }: StepWrite): void {
+export function checkResolution({ step, done, value }: Resolution): void {
+  requireThat(
+    done || value === "",
+    "resolution.value",
+    "requires done: a step that is not done has no result",
+  );
+  checkValue(step, value, "resolution.value");
+}
+
+/** A write of release 0.6. */
+function checkOldStep({ kind, name, value, durationMs }: StepWrite): void {
   const isWait = kind === StepKind.SLEEP || kind === StepKind.EVENT;
   const isUndoable = kind === StepKind.UNDOABLE;
   requireThat(
     isWait || isUndoable || kind === StepKind.RUN,
     "kind",
-    "must be RUN, SLEEP, EVENT or UNDOABLE",
+    "must be FACT, RUN, SLEEP, EVENT or UNDOABLE",
   );
   requireThat(!isUndoable || name.startsWith(MARKER.undoable), "name", UNDOABLE_RULE);
   requireThat(!isWait || value === "", "value", "must be empty for a wait");
@@ -56,17 +132,22 @@ function checkName(name: string): void {
   requireThat(isStepName(name), "name", NAME_RULE);
 }
 
-function checkValue(name: string, value: string): void {
+function checkValue(name: string, value: string, field = "value"): void {
   if (value === "") return;
   const bytes = Buffer.byteLength(value);
-  if (bytes > MAX_VALUE_BYTES) throw invalidValue(name, tooLargeRule(bytes, MAX_VALUE_BYTES));
+  if (bytes > MAX_VALUE_BYTES)
+    throw invalidValue(name, tooLargeRule(bytes, MAX_VALUE_BYTES), field);
   const fault = jsonFaultOf(value);
   if (fault === undefined) return;
   const path = fault.path.length > 0 ? `at ${fault.path.join(".")} ` : "";
-  throw invalidValue(name, fault.kind === "syntax" ? "is not valid JSON" : path + fault.problem);
+  throw invalidValue(
+    name,
+    fault.kind === "syntax" ? "is not valid JSON" : path + fault.problem,
+    field,
+  );
 }
 
-/** A wait for children has no name, so errors name the marker in which TypeScript or Python stores its outcome. */
+/** In release 0.6, a wait for children has no name, so errors name the marker that has its outcome. */
 const CHILDREN_WAIT = new RegExp(`^${RESERVED_STEP_PREFIX}(children|counted)(:\\d+)+$`);
 
 /** @throws QueueError "invalid_field" */
@@ -109,29 +190,23 @@ export function isQueueable(name: string): boolean {
   return name.length <= STEP_LIMITS.queuedNameLength && !name.startsWith(RESERVED_STEP_PREFIX);
 }
 
-/** Whether the name has the form of `wakeEventOf`. */
-export function isWakeEvent(name: string): boolean {
-  return WAKE_EVENT.test(name);
-}
-
 /** Why a suspension is invalid, if it is. */
-export function suspensionProblem({
-  sleeps,
-  events,
-  children,
-  descendants,
-  snoozeMs,
-}: Suspension): string | undefined {
+export function suspensionProblem(suspension: Suspension): string | undefined {
+  const { sleeps, events, retries, childIds, children, descendants, snoozeMs } = suspension;
   if (descendants === true && !children) return "descendants requires children";
-  // Only one wake event is exempt, so that the limit still bounds the size of a suspension.
-  const waitCount = sleeps.length + events.length - Number(events.some(isWakeEvent));
-  if (sleeps.length + events.length === 0 && !children && snoozeMs === undefined) {
+  if (suspension.knownEvents === undefined && retries.length + childIds.length > 0)
+    return "retries and child_ids require known_events";
+  const names = [...sleeps, ...events, ...retries];
+  if (names.length + childIds.length === 0 && !children && snoozeMs === undefined) {
     return "a suspension must set sleeps, events, children or snooze_ms";
   }
+  // Only one wake event is exempt, so that the limit still bounds the size of a suspension.
+  const waitCount = Math.max(names.length - Number(events.some(isWakeEvent)), childIds.length);
   if (waitCount > STEP_LIMITS.openWaits) {
     return `a task can wait for ${STEP_LIMITS.openWaits} sleeps and events at a time, not ${waitCount}: use child tasks`;
   }
-  if (![...sleeps, ...events].every(isStepName)) return `the name of a wait ${NAME_RULE}`;
+  if (!names.every(isStepName)) return `the name of a wait ${NAME_RULE}`;
+  if (!childIds.every(isUlid)) return "child_ids must contain task ids";
   return (snoozeMs ?? 0) > SUBMISSION_LIMITS.aheadMs ? `a snooze ${DURATION_RULE}` : undefined;
 }
 
@@ -144,8 +219,7 @@ function isStepName(name: string): boolean {
   return name !== "" && isWithinLimit && isPlain(name);
 }
 
-function invalidValue(name: string, problem: string): QueueError {
-  return new QueueError("invalid_field", `the value of ${JSON.stringify(name)} ${problem}`, {
-    field: "value",
-  });
+function invalidValue(name: string, problem: string, field = "value"): QueueError {
+  const subject = name === "" ? "the value" : `the value of ${JSON.stringify(name)}`;
+  return new QueueError("invalid_field", `${subject} ${problem}`, { field });
 }

@@ -11,7 +11,6 @@ import {
 import { deadlineAtMs } from "../state/definition-rules.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
 import { payloadText } from "../../wire/payload.js";
-import { MARKER } from "../state/step-markers.js";
 
 /** The fields that can change after submission. */
 type TaskState = Omit<Task, keyof TaskDefinition> & Pick<Task, "queue" | "priority" | "runAtMs">;
@@ -40,6 +39,7 @@ export function assembleTask(definition: TaskDefinition, state: TaskState): Task
     suspension: state.suspension,
     rollback: state.rollback,
     hasUndos: state.hasUndos,
+    stopped: state.stopped,
     backoff: definition.backoff,
     timeoutMs: definition.timeoutMs,
     requires: definition.requires,
@@ -69,10 +69,10 @@ function waitReasonOf(definition: TaskDefinition, state: TaskState): WaitReason 
   const { suspension, waitsFor, history, error } = state;
   if (waitsFor.length > 0) return "dependencies";
   if (suspension !== undefined) {
-    const { children, events, sleeps, wakeAtMs } = suspension;
+    const { children, events, sleeps, retries, wakeAtMs } = suspension;
     if (children) return "children";
     if (events.length > 0) return "event";
-    if (sleeps.some((name) => name.startsWith(MARKER.backoff))) return "retry";
+    if (retries.length > 0) return "retry";
     if (sleeps.length > 0) return "sleep";
     // It is parked until a transaction releases it.
     if (wakeAtMs === undefined) return "event";

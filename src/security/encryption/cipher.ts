@@ -223,15 +223,19 @@ export function metadataField(name: string): string {
   return `metadata.${name}`;
 }
 
-/** Binds a value to its step, so that stored values cannot be swapped. */
-export function stepField({
-  kind,
-  name,
-}: {
+/** What a stored value of a workflow belongs to. */
+export interface StepOwner {
   readonly kind: number;
   readonly name: string;
-}): string {
-  return `step.${kind}.${name}`;
+  readonly fact?:
+    { readonly type: number; readonly kind: number; readonly name: string } | undefined;
+}
+
+/** Binds a value to its step, so that stored values cannot be swapped. */
+export function stepField({ kind, name, fact }: StepOwner): string {
+  return fact === undefined
+    ? `step.${kind}.${name}`
+    : `fact.${fact.type}.${fact.kind}.${fact.name}`;
 }
 
 // Defines which strings of an error are encrypted: all except its own name.

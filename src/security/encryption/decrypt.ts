@@ -12,13 +12,13 @@ import {
   metadataField,
   noticeContext,
   stepField,
+  type StepOwner,
   taskContext,
   isEncrypted,
   type EncryptionContext,
 } from "./cipher.js";
 import { DecryptionError, type Keyring } from "./keyring.js";
 import { type Payload, payloadText } from "../../wire/payload.js";
-import type { ListTaskStepsResponse, Step } from "../../gen/mesh/v1/steps.js";
 
 type TaskInput = DataOwner & Pick<TaskDefinition, "data" | "metadata">;
 type Decrypt = (text: string, context: EncryptionContext) => string;
@@ -58,25 +58,17 @@ export function decryptTask(task: Task, keyring: Keyring): Task {
   };
 }
 
-/** A value is bound to the name that it was sent with, because Redis numbers an event after it was encrypted. */
-export function decryptSteps(
+/** Decrypts the values of facts, steps or events. If one cannot be decrypted, `unopened` has the reason. */
+export function decryptStepValues(
   id: string,
-  stored: readonly { readonly step: Step; readonly sentName: string }[],
+  stored: readonly { readonly owner: StepOwner; readonly value: string }[],
   keyring: Keyring,
-): Pick<ListTaskStepsResponse, "steps" | "unopened"> {
+): { readonly values: string[]; readonly unopened: string | undefined } {
   const decryptor = new LenientDecryptor(keyring);
-  const steps = stored.map(({ step, sentName }) =>
-    step.value === undefined
-      ? step
-      : {
-          ...step,
-          value: decryptor.json(
-            step.value,
-            taskContext(id, stepField({ kind: step.kind, name: sentName })),
-          ),
-        },
+  const values = stored.map(({ owner, value }) =>
+    decryptor.json(value, taskContext(id, stepField(owner))),
   );
-  return { steps, unopened: decryptor.failure };
+  return { values, unopened: decryptor.failure };
 }
 
 export function decryptError(id: string, error: TaskError, keyring: Keyring): TaskError {

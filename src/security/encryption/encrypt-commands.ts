@@ -11,6 +11,7 @@ import type {
   QueueVariableWrite,
   Release,
 } from "../../gen/mesh/v1/command.js";
+import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import {
   mapErrorTexts,
@@ -63,11 +64,16 @@ function encryptCommand(kind: Command["kind"], keyring: Keyring): Command["kind"
     }
     case "recordSteps": {
       if (!keyring.isEnabled) return kind;
-      const steps = kind.value.steps.map((step) => ({
-        ...step,
-        value: keyring.encrypt(step.value, taskContext(step.taskId, stepField(step))),
-      }));
+      const steps = kind.value.steps.map((step) => encryptStep(step, keyring));
       return { $case: "recordSteps", value: { steps } };
+    }
+    case "retry": {
+      const { resolution } = kind.value;
+      if (resolution === undefined) return kind;
+      return {
+        $case: "retry",
+        value: { ...kind.value, resolution: encryptStep(resolution, keyring) },
+      };
     }
     case "writeVariables": {
       if (!keyring.isEnabled) return kind;
@@ -100,7 +106,6 @@ function encryptCommand(kind: Command["kind"], keyring: Keyring): Command["kind"
     // These contain no handler data.
     case "assign":
     case "cancel":
-    case "retry":
     case "promote":
     case "configureQueue":
     case "drop":
@@ -121,6 +126,10 @@ function encryptCommand(kind: Command["kind"], keyring: Keyring): Command["kind"
     case undefined:
       return kind;
   }
+}
+
+function encryptStep(step: StepWrite, keyring: Keyring): StepWrite {
+  return { ...step, value: keyring.encrypt(step.value, taskContext(step.taskId, stepField(step))) };
 }
 
 function encryptOperation(operate: OperateCommand, keyring: Keyring): OperateCommand {

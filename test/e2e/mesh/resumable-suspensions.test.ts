@@ -60,7 +60,10 @@ async function startTask(type: string, fields: Record<string, unknown> = {}): Pr
 }
 
 async function suspend(run: Run, events = ["ok", wakeEventOf(run.fence)]): Promise<void> {
-  run.worker.report(run, { $case: "suspended", value: { sleeps: [], events, children: false } });
+  run.worker.report(run, {
+    $case: "suspended",
+    value: { sleeps: [], events, retries: [], childIds: [], children: false },
+  });
   await waitFor("the task is suspended", async () => (await statusOf(run)) === "scheduled");
 }
 
@@ -127,7 +130,13 @@ test("after a step's backoff, a task waits for a slot on its worker", async () =
   await new Promise((resolve) =>
     mesh.at("n1").tasks.recordSteps({ steps: [sleep], queues: [] }, resolve),
   );
-  const value = { sleeps: [name], events: [wakeEventOf(run.fence)], children: false };
+  const value = {
+    sleeps: [name],
+    events: [wakeEventOf(run.fence)],
+    retries: [],
+    childIds: [],
+    children: false,
+  };
   preferredWorker.report(run, { $case: "suspended", value });
   const blocker = await nextRun(id);
   await attachWorker("backoff");
@@ -206,7 +215,7 @@ test("two parents wait for one child with a unique key, which runs once", async 
     ids.push(await submitChild(parent));
     parent.worker.report(parent, {
       $case: "suspended",
-      value: { sleeps: [], events: [], children: true },
+      value: { sleeps: [], events: [], retries: [], childIds: [], children: true },
     });
     await waitFor("the parent waits", async () => (await statusOf(parent)) === "scheduled");
   }

@@ -157,7 +157,7 @@ async function startTask(headers: Record<string, string> = {}): Promise<TaskToRu
 function suspend(run: TaskToRun, waits: Partial<Suspension>): void {
   worker.report(run, {
     $case: "suspended",
-    value: { sleeps: [], events: [], children: false, ...waits },
+    value: { sleeps: [], events: [], retries: [], childIds: [], children: false, ...waits },
   });
 }
 

@@ -9,7 +9,7 @@ import {
 import { assembleTask } from "../../../src/queue/task/task-from-log.js";
 
 const EMPTY = new Uint8Array();
-const snooze = { sleeps: [], events: [], children: false, wakeAtMs: 1 };
+const snooze = { sleeps: [], events: [], retries: [], children: false, wakeAtMs: 1 };
 const after = (outcome: AttemptOutcome): Partial<Task> => ({
   history: [{ ...AttemptRecord.decode(EMPTY), outcome }],
 });

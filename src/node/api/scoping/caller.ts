@@ -92,9 +92,9 @@ export class ScopedCaller {
   }
 
   /** @throws QueueError "not_found", or "forbidden" if the caller may not read the task's payloads */
-  async requirePayload(id: string): Promise<void> {
+  async requirePayload(id: string, subject: string): Promise<void> {
     if (await this.canReadTaskPayloads(id)) return;
-    throw new QueueError("forbidden", "reading task logs requires the operate role");
+    throw new QueueError("forbidden", `reading task ${subject} requires the operate role`);
   }
 
   /** Whether the caller may read the task's payloads. @throws QueueError "not_found" */

@@ -2,7 +2,9 @@
 import { QueueError } from "../../../contract/errors.js";
 import { itemError, positionIn } from "../../../contract/input/atomic-batch.js";
 import { requireSelection } from "../../../contract/input/bulk-actions.js";
-import { SUBMISSION_LIMITS } from "../../../contract/input/request-limits.js";
+import { isUlid } from "../../../contract/input/identifiers.js";
+import { FactType } from "../../../gen/mesh/v1/workflow.js";
+import { STEP_LIMITS, SUBMISSION_LIMITS } from "../../../contract/input/request-limits.js";
 import { type RelatedResult, TaskRelation } from "../../../gen/mesh/v1/task_family.js";
 import { removedTaskResult } from "../../../queue/redis/family-reader.js";
 import { HIDDEN_PAYLOAD } from "../../../security/access/grants.js";
@@ -13,6 +15,8 @@ import {
   TaskAction,
 } from "../../../gen/mesh/v1/task_selection.js";
 import type {
+  RecordStepsRequest,
+  RecordStepsResponse,
   SubmitTaskRequest,
   SubmitTaskResponse,
   SubmitTaskResult,
@@ -68,11 +72,23 @@ export const TASK_RULES = {
     );
     return { ...page, steps, payloadHidden: true };
   },
-  // The leader knows the queue of every running task, which saves a read per step.
-  recordSteps: (request, caller, callOperation) =>
-    callOperation("recordSteps", { ...request, queues: [...(caller.queues ?? request.queues)] }),
+  syncWorkflow: async (request, caller, callOperation) => {
+    if (request.id !== "") await caller.requirePayload(request.id, "steps");
+    return callOperation("syncWorkflow", caller.restrict(request));
+  },
+  listKnownChildren: async (request, caller, callOperation) => {
+    if (request.id !== "") await caller.requirePayload(request.id, "children");
+    const page = await callOperation("listKnownChildren", request);
+    const children = page.children
+      .filter(({ queue = "" }) => caller.canAccess(queue))
+      .map((child) =>
+        caller.canReadPayloads(child.queue ?? "") ? child : { ...child, data: undefined },
+      );
+    return { ...page, children };
+  },
+  recordSteps,
   listTaskLogs: async (request, caller, callOperation) => {
-    if (request.id !== "") await caller.requirePayload(request.id);
+    if (request.id !== "") await caller.requirePayload(request.id, "logs");
     return callOperation("listTaskLogs", request);
   },
   listTaskResults: async (request, caller, callOperation) => {
@@ -96,10 +112,7 @@ export const TASK_RULES = {
   retryTask: async (request, caller, callOperation) => {
     if (request.id !== "") await caller.requireTask(request.id);
     try {
-      return await callOperation(
-        "retryTask",
-        request.dependents === true || request.failed === true ? caller.restrict(request) : request,
-      );
+      return await callOperation("retryTask", caller.restrict(request));
     } catch (error) {
       const isKeyTaken = error instanceof QueueError && error.field === "uniqueKey";
       throw isKeyTaken && caller.queues !== undefined ? keyTakenError(request.id) : error;
@@ -153,6 +166,28 @@ async function scopeSubmission(
   if (isParentHidden) return maskHiddenDependencies({ ...item, detached: true }, caller);
   const mayAdopt = item.parent !== "" && item.uniqueKey !== "";
   return maskHiddenDependencies(mayAdopt ? caller.restrict(item) : item, caller);
+}
+
+/**
+ * The leader knows the queue of every running task, which saves a read per step. Only a stop can follow its attempt.
+ * One for a hidden task gets a fence that no attempt has.
+ */
+async function recordSteps(
+  request: RecordStepsRequest,
+  caller: ScopedCaller,
+  callOperation: CallOperation,
+): Promise<RecordStepsResponse> {
+  const steps = [...request.steps];
+  for (const [at, step] of steps.slice(0, STEP_LIMITS.stepsPerCall).entries()) {
+    const needsLookup =
+      caller.queues !== undefined && step.fact?.type === FactType.STOPPED && isUlid(step.taskId);
+    if (needsLookup && (await caller.isHidden(step.taskId))) steps[at] = { ...step, fence: 0 };
+  }
+  return callOperation("recordSteps", {
+    ...request,
+    steps,
+    queues: [...(caller.queues ?? request.queues)],
+  });
 }
 
 /** One item that the caller may not submit rejects the batch. The leader checks the tasks that its keys match. */
@@ -261,7 +296,7 @@ async function changeTasks(
   const filtered = { ...request, filter };
   return callOperation(
     "changeTasks",
-    request.descendants === true || request.dependents === true
+    request.descendants === true || request.action === TaskAction.RETRY
       ? caller.restrict(filtered)
       : filtered,
   );

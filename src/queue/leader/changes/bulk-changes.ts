@@ -7,7 +7,7 @@ import {
   requireSelection,
 } from "../../../contract/input/bulk-actions.js";
 import { SEARCH_LIMITS } from "../../../contract/input/request-limits.js";
-import type { Command } from "../../../gen/mesh/v1/command.js";
+import type { Command, RetryCommand } from "../../../gen/mesh/v1/command.js";
 import { TaskStatus } from "../../../gen/mesh/v1/task.js";
 import {
   type ChangeTasksRequest,
@@ -75,8 +75,14 @@ export class BulkChanges {
     const ids = found.filter((id) => rejected?.has(id) !== true);
     // The next cursor is stored with the operation, so that a repeated call gets the same one.
     const note = Buffer.from(pass ? `${nextCursor} ${ids.length}` : nextCursor);
+    const ancestors =
+      action === TaskAction.RETRY ? await changes.ancestorsOf(ids, request) : undefined;
     const propose = (plan?: RetryPlan): ReturnType<typeof operations.run> =>
-      operations.run(operation, commandOf(request, ids, changeable, changes, plan), note);
+      operations.run(
+        operation,
+        commandOf(request, ids, changeable, changes, plan, ancestors),
+        note,
+      );
     const { known } = await (dependents
       ? family.retryWithRelatives(ids, request, propose)
       : family.withFirstDescendants(descendants ? ids : [], "", request.within?.queues, propose));
@@ -210,6 +216,7 @@ function commandOf(
   { statuses }: ChangeableTasks,
   changes: TaskChanges,
   plan: RetryPlan | undefined,
+  ancestors: RetryCommand["ancestors"],
 ): NonNullable<Command["kind"]> {
   // A task that was just retried as a relative may already have failed again.
   const relatives = new Set(plan?.ids);
@@ -220,5 +227,5 @@ function commandOf(
   if (action === TaskAction.DROP) return { $case: "drop", value: { taskIds } };
   if (action === TaskAction.DELETE) return { $case: "drop", value: { taskIds, anyFinished: true } };
   const onlyDead = !statuses.includes(TaskStatus.CANCELLED);
-  return changes.retryCommand(taskIds, onlyDead, { descendantsReadAt: plan?.readAt });
+  return changes.retryCommand(taskIds, onlyDead, { descendantsReadAt: plan?.readAt, ancestors });
 }

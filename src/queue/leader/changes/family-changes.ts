@@ -12,8 +12,7 @@ import type { IndexedTask } from "../../redis/search/sequence-index.js";
 import { uniqueKeyOf } from "../../state/definition-rules.js";
 import type { TaskChanges, TaskChangesOptions } from "./task-changes.js";
 import { deadDescendants } from "../../redis/steps/dead-children.js";
-import { readRecords } from "../../redis/steps/step-listing.js";
-import { undoneChildrenOf } from "../../state/step-markers.js";
+import { isRolledBack } from "../../redis/steps/rolled-back-parents.js";
 import { submissionIndex } from "../../state/committed-entry.js";
 import { newOperation } from "../../../rpc/transport/operation-id.js";
 
@@ -274,9 +273,9 @@ export class FamilyChanges {
   ): AsyncIterable<[string, RunState][]> {
     const { reader } = this.#options;
     for (const parent of parents) {
-      const isUndone = undoneChildrenOf(await this.#read(() => readRecords(reader, parent.id)));
+      const stored = await this.#read(() => reader.getJournal(parent.id));
       for await (const page of this.#childPages([parent], queues))
-        yield page.filter(([, child]) => !isUndone(definitionOf(child)));
+        yield page.filter(([id]) => stored === undefined || !isRolledBack(stored, id));
     }
   }
 

@@ -4,7 +4,7 @@ import { jsonDigest } from "../../../contract/input/json-digest.js";
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
 import type { SendEventRequest } from "../../../gen/mesh/v1/steps.js";
 import type { Keyspace } from "../../redis/keyspace.js";
-import { readEventValue } from "../../redis/steps/step-reader.js";
+import { readEventValue } from "../../redis/steps/step-records.js";
 import { asUnavailable } from "../../redis/api-errors.js";
 
 /** @throws QueueError "key_reused", "redis_unavailable" */

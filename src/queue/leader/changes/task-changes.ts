@@ -9,6 +9,9 @@ import type {
   EditTaskRequest,
   RetryTaskRequest,
 } from "../../../gen/mesh/v1/task_service.js";
+import type { Resolution } from "../../../gen/mesh/v1/workflow.js";
+import { SEARCH_LIMITS } from "../../../contract/input/request-limits.js";
+import { chunksOf } from "../../redis/keyspace.js";
 import type { SkipReason } from "../../../contract/bulk-preview.js";
 import { QueueError, requireThat, taskNotFound } from "../../../contract/errors.js";
 import type { AppliedIndexWatch } from "../../redis/apply/applied-index-watch.js";
@@ -19,9 +22,16 @@ import { isTerminal } from "../../../contract/resources/task.js";
 import { definitionOf, type RunState } from "../../redis/records/run-state.js";
 import { FIELD, inputContext } from "../../../security/encryption/cipher.js";
 import type { KnownOperation } from "../../state/operation-table.js";
-import { checkFromStep } from "../../task/step-rules.js";
+import { checkFromStep, checkResolution } from "../../task/step-rules.js";
 import { rolledBackParents } from "../../redis/steps/rolled-back-parents.js";
-import { discardsRollback, readRecords } from "../../redis/steps/step-listing.js";
+import {
+  fromStepError,
+  plainRetryRejection,
+  resolutionOf,
+  seenFailureError,
+  stoppedAncestors,
+} from "../../redis/steps/retry-rules.js";
+import { notUpgraded, VERSION_9 } from "../../../contract/input/mesh-versions.js";
 import { throwApiError } from "../../redis/api-errors.js";
 import type { QueueLeader } from "../leader.js";
 import { inferRejection, type RejectedChange, rejectionError } from "./task-rejections.js";
@@ -36,6 +46,8 @@ const RETRY_AFTER_MS = 1_000;
 /** How long a deletion waits for tasks that have just finished to release their relatives. */
 const SETTLE_TIMEOUT_MS = 500;
 const SETTLE_POLL_MS = 20;
+/** Each read holds a journal in memory. */
+const JOURNALS_IN_FLIGHT = 16;
 const FAILED_STATUSES: readonly TaskStatus[] = [TaskStatus.DEAD, TaskStatus.CANCELLED];
 
 export interface TaskChangesOptions {
@@ -47,6 +59,8 @@ export interface TaskChangesOptions {
   readonly appliedWatch: AppliedIndexWatch;
   /** Added to the wait for Redis while the nodes are short of CPU time. */
   readonly slackMs: () => number;
+  /** The active mesh version. */
+  readonly version: () => number;
 }
 
 export class TaskChanges {
@@ -85,18 +99,59 @@ export class TaskChanges {
     if (fromStep !== undefined) checkFromStep(fromStep, dependents);
     const states = await this.#read((reader) => reader.getStates([id]));
     const rejection = (await this.#supersededAmong(states)).get(id);
+    const ancestors = await this.ancestorsOf(
+      [id, ...(family.failed?.descendantIds ?? [])],
+      request,
+    );
     // No read may follow this check, or the parent's rollback could overtake the retry.
     await this.checkRetry(request);
     const { known } = await (rejection === undefined
-      ? operations.run(operation, this.retryCommand([id], false, { ...family, fromStep }))
+      ? operations.run(
+          operation,
+          this.retryCommand([id], false, { ...family, fromStep, ancestors }),
+        )
       : operations.reject(operation, rejection));
     const response = await this.responseTo(known);
     return response.task ?? this.#reject({ action: "retry", id, fromStep }, response);
   }
 
   /**
-   * Rejects a retry that is based on an earlier run, or of a child that only its parent's running attempt may
-   * restart. Redis cannot decide the latter, because a replay of the log may lack the parent.
+   * Records an operator's verdict on a call of a stopped task, and retries the task.
+   * @throws QueueError "invalid_field", "not_found", "not_retryable", "not_upgraded", or an operation's rejection
+   */
+  async resolve(request: RetryTaskRequest, verdict: Resolution): Promise<Task> {
+    const { id, operation, fromStep, failed, dependents } = request;
+    const { operations } = this.#options.leadership.requireLeader();
+    const isAlone = fromStep === undefined && failed !== true && dependents !== true;
+    requireThat(isAlone, "resolution", "cannot be combined with fromStep, failed or dependents");
+    checkResolution(verdict);
+    if (this.#options.version() < VERSION_9) throw notUpgraded("resolution", VERSION_9);
+    const ancestors = await this.ancestorsOf([id], request);
+    const stored = await this.#read((reader) => reader.getJournal(id));
+    const resolution = stored === undefined ? taskNotFound(id) : resolutionOf(stored, verdict);
+    await this.checkRetry(request);
+    const { known } = await (resolution instanceof QueueError
+      ? operations.reject(operation, resolution)
+      : operations.run(operation, this.retryCommand([id], true, { resolution, ancestors })));
+    const response = await this.responseTo(known);
+    return response.task ?? this.#reject({ action: "retry", id }, response);
+  }
+
+  /** The stopped ancestors that continue with these tasks. @throws QueueError "redis_unavailable" */
+  async ancestorsOf(
+    taskIds: readonly string[],
+    { within }: Pick<RetryTaskRequest, "within">,
+  ): Promise<RetryCommand["ancestors"]> {
+    if (taskIds.length === 0 || this.#options.version() < VERSION_9) return undefined;
+    const ids = await this.#read(async (reader) =>
+      stoppedAncestors(reader, await reader.getStates(taskIds), within?.queues),
+    );
+    return ids.length === 0 ? undefined : { ids: ids.slice(0, SEARCH_LIMITS.ids) };
+  }
+
+  /**
+   * Rejects a retry that is based on an earlier run, that the task's journal rules out, or of a child that only its
+   * parent's running attempt may restart. Redis cannot decide the last, because a replay may lack the parent.
    * @throws QueueError "not_retryable", "already_ended", or an operation's rejection
    */
   async checkRetry(request: RetryTaskRequest): Promise<void> {
@@ -104,6 +159,11 @@ export class TaskChanges {
     const { operations, submissions } = this.#options.leadership.requireLeader();
     const state = await this.#stateOf(id);
     if ((state?.finishedAtMs ?? 0) > asOfMs) await operations.reject(operation, ranAgainError(id));
+    const error =
+      state && FAILED_STATUSES.includes(state.status)
+        ? await this.#journalError(request)
+        : undefined;
+    if (error !== undefined) await operations.reject(operation, error);
     if (state?.options.parent === undefined) return;
     const rejection =
       parentFence === undefined
@@ -112,17 +172,29 @@ export class TaskChanges {
     if (rejection !== undefined) await operations.reject(operation, rejection);
   }
 
+  #journalError({
+    id,
+    fromStep,
+    failed,
+    resolution,
+  }: RetryTaskRequest): Promise<QueueError | undefined> {
+    return this.#read(async (reader) => {
+      const stored = resolution === undefined ? await reader.getJournal(id) : undefined;
+      if (stored === undefined) return undefined;
+      if (fromStep !== undefined) return fromStepError(stored, fromStep);
+      // This retry includes the stopped children, except in a rollback.
+      if (failed === true && !stored.journal.isRollingBack) return seenFailureError(stored);
+      return (await plainRetryRejection(reader, stored))?.error;
+    });
+  }
+
   async #rolledBackError(
     { id, fromStep }: RetryTaskRequest,
     state: RunState,
   ): Promise<QueueError | undefined> {
     const parent = (await this.#read((reader) => rolledBackParents(reader, [[id, state]]))).get(id);
     if (parent === undefined) return undefined;
-    if (state.options.rollback?.isActive === true) {
-      if (fromStep === undefined) return undefined;
-      const records = await this.#read((reader) => readRecords(reader, id));
-      if (!discardsRollback(records, { id, fromStep })) return undefined;
-    }
+    if (state.options.rollback?.isActive === true && fromStep === undefined) return undefined;
     const message = `task ${id} cannot be retried, because ${parent.advice}`;
     return new QueueError("not_retryable", message, { field: "parent" });
   }
@@ -136,6 +208,16 @@ export class TaskChanges {
     const forward = [...states].filter(([, { options }]) => options.rollback?.isActive !== true);
     const parents = await this.#read((reader) => rolledBackParents(reader, forward));
     for (const id of parents.keys()) rejected.set(id, "parent-rolled-back");
+    await this.#read(async (reader) => {
+      for (const chunk of chunksOf(await reader.withJournal(ids), JOURNALS_IN_FLIGHT)) {
+        const checks = chunk.map(async (id) => {
+          const stored = rejected.has(id) ? undefined : await reader.getJournal(id);
+          const rejection = stored && (await plainRetryRejection(reader, stored));
+          if (rejection !== undefined) rejected.set(id, rejection.reason);
+        });
+        await Promise.all(checks);
+      }
+    });
     return rejected;
   }
 
@@ -275,7 +357,7 @@ export class TaskChanges {
   retryCommand(
     taskIds: string[],
     onlyDead: boolean,
-    family: Pick<RetryCommand, "descendantsReadAt" | "keepsDelays" | "fromStep" | "failed"> = {},
+    family: Omit<RetryCommand, "taskIds" | "onlyDead"> = {},
   ): NonNullable<Command["kind"]> {
     return { $case: "retry", value: { taskIds, onlyDead, awaitsDependencies: true, ...family } };
   }

@@ -1,4 +1,4 @@
-// Commits steps and events. Only Redis knows a task's earlier steps, so a write is normally acknowledged when
+// Commits facts and events. Only Redis knows a task's earlier steps, so a write is normally acknowledged when
 // Redis has applied its entry and returned a verdict. If the leader has seen every step of a task, it can check
 // the limits itself and acknowledges at the commit.
 import { attemptFinishedError, QueueError, taskNotFound } from "../../../contract/errors.js";
@@ -8,6 +8,7 @@ import {
   STEP_LIMITS,
   wakeEventOf,
 } from "../../../contract/input/request-limits.js";
+import { isUlid } from "../../../contract/input/identifiers.js";
 import type { RunningTask } from "../../../contract/worker-protocol.js";
 import {
   type SendEventRequest,
@@ -17,14 +18,10 @@ import {
 } from "../../../gen/mesh/v1/steps.js";
 import type { RecordStepsRequest } from "../../../gen/mesh/v1/task_service.js";
 import type { StepVerdict } from "../../redis/apply/apply-outcome.js";
-import { MARKER } from "../../state/step-markers.js";
-import {
-  checkEvent,
-  checkEventId,
-  checkStep,
-  isQueueable,
-  isWakeEvent,
-} from "../../task/step-rules.js";
+import { isWakeEvent, MARKER } from "../../old-formats/worker-names.js";
+import { CallKind, Fact, FactType } from "../../../gen/mesh/v1/workflow.js";
+import { notUpgraded, VERSION_9 } from "../../../contract/input/mesh-versions.js";
+import { checkEvent, checkEventId, checkStep, isQueueable } from "../../task/step-rules.js";
 import type { Admission } from "./admission.js";
 import type { Reserve } from "./reserve.js";
 import type { EntryProposer, ProposedEntry } from "../scheduler/entry-proposer.js";
@@ -39,6 +36,8 @@ const ENCRYPTION_GROWTH = 2;
 const ENCRYPTION_HEADER_BYTES = 512;
 const RETRY = { retryAfterMs: 200 };
 const TASK_ID_LENGTH = 26;
+
+const OUTCOMES = [FactType.COMPLETED, FactType.FAILED, FactType.TIMED_OUT];
 
 type Budget = Record<"steps" | "stepBytes" | "events" | "eventBytes", number>;
 
@@ -58,6 +57,8 @@ const BUDGETS: Record<"user" | "reserved", Budget> = {
 };
 
 export interface StepRecorderParts extends Pick<LeaderParts, "table" | "onStep" | "startIndex"> {
+  /** The active mesh version. */
+  readonly version: () => number;
   readonly flowControl: Pick<FlowController, "enqueue">;
   readonly committedLog: Pick<LeaderParts["committedLog"], "appliedIndex">;
   readonly proposer: Pick<EntryProposer, "recordSteps">;
@@ -101,6 +102,8 @@ export class StepRecorder {
       const message = `steps has ${steps.length} items: send at most ${STEP_LIMITS.stepsPerCall} per call`;
       throw new QueueError("too_many_items", message, { field: "steps" });
     }
+    if (steps.some(({ kind }) => kind === StepKind.FACT) && this.#parts.version() < VERSION_9)
+      throw notUpgraded("fact", VERSION_9);
     this.#requireReady();
     admission.admitWrite();
     // A follower can apply an assignment before the leader does.
@@ -114,7 +117,7 @@ export class StepRecorder {
     }
     const release = await flowControl.enqueue({ sender, timeoutMs }, [creditBytesOf(steps)])[0];
     try {
-      const writes = steps.map((step) => withBudget(withStoredKind(step)));
+      const writes = steps.map((step) => storedFormOf(step));
       const rejections = steps.map((step) => this.#rejectionBeforeCommit(step, queues));
       const valid = writes.filter((_, position) => rejections[position] === undefined);
       const verdictOf = await this.#commit(valid);
@@ -207,12 +210,13 @@ export class StepRecorder {
 
   #rejectionBeforeCommit(step: StepWrite, queues: readonly string[]): QueueError | undefined {
     const running = this.#parts.table.get(step.taskId);
-    if (
-      running?.fence !== step.fence ||
-      (queues.length > 0 && !queues.includes(running.assignment.queue))
-    ) {
-      return attemptFinishedError(step.taskId.slice(0, TASK_ID_LENGTH), step.fence);
-    }
+    const isAllowed =
+      running === undefined
+        ? // Redis decides whether the attempt has suspended the task. A scoped caller has been checked for these.
+          step.fact?.type === FactType.STOPPED && step.fence > 0 && isUlid(step.taskId)
+        : running.fence === step.fence &&
+          (queues.length === 0 || queues.includes(running.assignment.queue));
+    if (!isAllowed) return attemptFinishedError(step.taskId.slice(0, TASK_ID_LENGTH), step.fence);
     try {
       checkStep(step);
       return undefined;
@@ -250,7 +254,7 @@ export class StepRecorder {
 
   /** Counts a step, and returns whether its task is certain to stay within the limits. */
   #countTowardLimits(step: StepWrite): boolean {
-    const { taskId, fence, name, value } = step;
+    const { taskId, fence, name, value, fact } = step;
     const running = this.#parts.table.get(taskId);
     // An earlier attempt or an earlier leader may have stored more.
     if (running?.fence !== fence || running.assignment.resumed === true) return false;
@@ -261,6 +265,7 @@ export class StepRecorder {
     usage.steps += 1;
     usage.bytes +=
       Buffer.byteLength(name) +
+      (fact === undefined ? 0 : Fact.encode(fact).finish().length) +
       ENCRYPTION_GROWTH * Buffer.byteLength(value) +
       ENCRYPTION_HEADER_BYTES;
     const { steps, stepBytes } = BUDGETS[budget];
@@ -273,13 +278,22 @@ export class StepRecorder {
     if (verdict !== "over-limit") return attemptFinishedError(step.taskId, step.fence);
     const { steps, stepBytes } = BUDGETS[budgetOf(step)];
     const limit = `${steps} ${step.reserved === true ? "internal " : ""}steps and ${stepBytes} bytes of results`;
-    return overLimitError(step.name, `${limit}: move work into child tasks, or return less`);
+    return overLimitError(
+      step.fact?.name ?? step.name,
+      `${limit}: move work into child tasks, or return less`,
+    );
   }
 }
 
-/** Redis recognizes the marker of an undo by its name. */
-function withStoredKind(step: StepWrite): StepWrite {
-  return step.kind === StepKind.UNDOABLE ? { ...step, kind: StepKind.RUN } : step;
+/** A fact's name makes a resend harmless. Redis recognizes the old marker of an undo by its name. */
+function storedFormOf(step: StepWrite): StepWrite {
+  const { taskId, fence, kind, value, fact } = step;
+  if (fact === undefined)
+    return withBudget(kind === StepKind.UNDOABLE ? { ...step, kind: StepKind.RUN } : step);
+  const name = `${fence}:${fact.type === FactType.STOPPED ? "stop" : fact.sequence}`;
+  // A task that has reached its limit must still be able to roll back.
+  const isCounted = OUTCOMES.includes(fact.type) && fact.kind !== CallKind.UNDO;
+  return { taskId, fence, kind, name, value, fact, reserved: isCounted ? undefined : true };
 }
 
 /** Replaces the fields that only the leader may set. */

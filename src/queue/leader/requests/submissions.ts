@@ -353,6 +353,8 @@ export class Submissions {
     const { defaults, declarations, types, onAccepted, recoveredIndex = 0 } = this.#parts;
     const id = submitted.id === "" ? ulid(nowMs) : submitted.id;
     const definition = defineTask(declarations.withDefaults(submitted), id, nowMs, defaults);
+    // An earlier leader would drop it, and so store another definition.
+    if (this.#parts.version() < VERSION_9) definition.origin = undefined;
     // A child from before a recovery could depend on steps, or belong to a parent, that the recovery discarded.
     const { parentFence = Infinity } = submitted;
     if (parentFence <= recoveredIndex) throw attemptFinishedError(definition.parent, parentFence);

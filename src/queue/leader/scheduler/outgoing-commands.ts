@@ -19,6 +19,8 @@ import { SMALL_VALUE_BYTES } from "../../../contract/input/value-limits.js";
 const MAX_SUBMITS = 2_000;
 const MAX_ATTEMPT_ENDS = 2_000;
 const MAX_STEPS = 2_000;
+/** The usual size of a fact, besides its names. */
+const FACT_OVERHEAD = 64;
 /** Client operations. */
 const MAX_OPERATIONS = 2_000;
 /** Schedule occurrences. */
@@ -259,12 +261,15 @@ function taskLength(task: TaskDefinition): number {
   );
 }
 
-export function stepLength({ taskId, name, value, eventId = "" }: StepWrite): number {
-  return taskId.length + name.length + value.length + eventId.length;
+export function stepLength({ taskId, name, value, eventId = "", fact }: StepWrite): number {
+  const factLength = fact === undefined ? 0 : FACT_OVERHEAD + fact.name.length + fact.scope.length;
+  return taskId.length + name.length + value.length + eventId.length + factLength;
 }
 
 function releaseLength({ suspension }: Release): number {
-  return suspension === undefined ? 0 : [...suspension.sleeps, ...suspension.events].join().length;
+  if (suspension === undefined) return 0;
+  const { sleeps, events, retries, childIds } = suspension;
+  return [sleeps, events, retries, childIds].flat().join().length;
 }
 
 /** Length of what the handler returned or threw. */

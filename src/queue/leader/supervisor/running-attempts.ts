@@ -8,6 +8,7 @@ import type { CommittedLog } from "../redis-pipeline/redis-sync.js";
 import {
   type Ending,
   endingOf,
+  endingOfOldWorker,
   endingOfWorkerLoss,
   endingOfRevocation,
   endingOfShutdown,
@@ -142,6 +143,13 @@ export class RunningAttempts {
       if (isReported || proposer.release(endingOfRevocation(running).release)) taskCount += 1;
     }
     return taskCount;
+  }
+
+  /** Ends an attempt whose worker cannot read the task's journal. */
+  takeBack(taskId: string, fence: number): void {
+    const running = this.#parts.table.get(taskId);
+    if (running?.fence === fence)
+      this.#endAttempt(running, endingOfOldWorker(running, this.#parts.now()));
   }
 
   /** The lease that the worker requested, but never longer than a later leader would wait. */

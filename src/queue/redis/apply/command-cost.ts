@@ -124,7 +124,11 @@ export function costOf(batch: CommandBatch | undefined): { tasks: number; textLe
       case "operate": {
         const inner = taskOperationOf(kind.value);
         count += inner?.value.taskIds.length ?? 0;
-        if (inner?.$case === "retry") count += inner.value.failed?.descendantIds.length ?? 0;
+        if (inner?.$case === "retry") {
+          const { failed, ancestors, resolution } = inner.value;
+          count += (failed?.descendantIds.length ?? 0) + (ancestors?.ids.length ?? 0);
+          textLength += resolution?.value.length ?? 0;
+        }
         break;
       }
     }

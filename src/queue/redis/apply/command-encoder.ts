@@ -40,6 +40,8 @@ import { encodeOptions, STORED_SEPARATELY } from "../records/run-state.js";
 import { TransactionEncoder, type SharedEncoders } from "./transaction-encoder.js";
 import type { Payload } from "../../../wire/payload.js";
 import type { StepWrite } from "../../../gen/mesh/v1/steps.js";
+import { Fact, FactType, Reversal } from "../../../gen/mesh/v1/workflow.js";
+import { factOf } from "../../../contract/workflow/journal.js";
 import {
   ASSIGN,
   ASSIGN_ITEM,
@@ -50,8 +52,10 @@ import {
   ENTRY,
   EXPIRE,
   EXPIRE_RULE,
+  FACT_WRITE,
   FAILURE,
   FINISH_ITEM,
+  JOURNAL_WAITS,
   KEEP_ITEM,
   OPERATE,
   OVERDUE,
@@ -253,7 +257,16 @@ function writeReleases(w: PackedWriter, allReleases: readonly Release[]): void {
   );
   for (const { taskId, fence, suspension } of allReleases) {
     if (suspension === undefined) continue;
-    const { snoozeMs = -1, children, descendants, sleeps, events } = suspension;
+    const {
+      snoozeMs = -1,
+      descendants,
+      sleeps,
+      events,
+      knownEvents,
+      childIds,
+      retries,
+    } = suspension;
+    const children = suspension.children || (knownEvents !== undefined && childIds.length > 0);
     const relatives = descendants === true ? RELATIVES.ALL_DESCENDANTS : RELATIVES.DIRECT_CHILDREN;
     w.text(taskId)
       .number(fence)
@@ -261,17 +274,34 @@ function writeReleases(w: PackedWriter, allReleases: readonly Release[]): void {
       .number(children ? relatives : 0);
     w.texts(sleeps).texts(events);
     w.boolean(suspension.resetsAttempts === true).boolean(suspension.rolledBack === true);
+    if (knownEvents === undefined) w.boolean(false);
+    else {
+      w.array(JOURNAL_WAITS.LENGTH).number(knownEvents).texts(childIds).texts(retries);
+      w.boolean(suspension.isFinal === true);
+    }
   }
 }
 
 function writeSteps(w: PackedWriter, steps: readonly StepWrite[]): void {
   writeHeader(w, COMMAND_KIND.RECORD_STEPS, COMMAND.LENGTH, steps.length * STEP_ITEM.LENGTH);
-  for (const { taskId, fence, kind, name, durationMs = -1, value, reserved, eventId } of steps) {
+  for (const step of steps) {
+    const { taskId, fence, kind, name, durationMs = -1, value, reserved, eventId, fact } = step;
     const storedKind = reserved === true ? kind + STEP_FLAG.RESERVED : kind;
     w.text(taskId).number(fence).number(storedKind).text(name).number(durationMs).text(value);
     if (eventId === undefined) w.number(0);
     else w.text(eventId);
+    if (fact === undefined) w.boolean(false);
+    else writeFact(w, fact);
   }
+}
+
+function writeFact(w: PackedWriter, fact: Fact): void {
+  const isStop = fact.type === FactType.STOPPED;
+  const needsRollback = fact.reversal === Reversal.UNDO || fact.reversal === Reversal.FINAL;
+  w.array(FACT_WRITE.LENGTH)
+    .message(Fact, fact)
+    .boolean(needsRollback && !isStop)
+    .boolean(isStop);
 }
 
 function writeOperate(w: EntryWriter, operate: OperateCommand): void {
@@ -317,7 +347,11 @@ function writeRetryFlags(w: PackedWriter, command: RetryCommand): void {
   else w.text(String((descendantsReadAt + 1) * MAX_TASKS_PER_ENTRY));
   if (command.failed === undefined) w.boolean(false);
   else w.texts(command.failed.descendantIds);
-  // The markers of failed tries have the digest of a long name.
+  const { ancestors, resolution } = command;
+  w.texts(ancestors?.ids ?? []);
+  writeFact(w, resolution?.fact ?? factOf({ type: FactType.RETRIED, name: fromStep ?? "" }));
+  w.text(resolution?.value ?? "").boolean(resolution !== undefined);
+  // The old markers of failed tries have the digest of a long name.
   if (fromStep !== undefined)
     w.text(fromStep).text(createHash("sha256").update(fromStep).digest("hex"));
 }

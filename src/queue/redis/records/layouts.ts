@@ -55,9 +55,13 @@ export const RELEASE_ITEM = group("ID FENCE OUTCOME CAUSE RUN_AT");
 /** SNOOZE_MS is -1 for none. The waits are as in a SUSPENSION. */
 export const SUSPEND_ITEM = group(
   "ID FENCE SNOOZE_MS FOR_CHILDREN SLEEPS EVENTS RESETS_ATTEMPTS IS_ROLLED_BACK",
+  "JOURNAL_WAITS", // false for a worker of release 0.6
 );
-/** DURATION is -1 and EVENT_ID is 0 for none. */
-export const STEP_ITEM = group("ID FENCE KIND NAME DURATION VALUE EVENT_ID");
+export const JOURNAL_WAITS = record("KNOWN_EVENTS CHILD_IDS RETRIES IS_FINAL");
+/** DURATION is -1, EVENT_ID is 0 and FACT is false for none. */
+export const STEP_ITEM = group("ID FENCE KIND NAME DURATION VALUE EVENT_ID FACT");
+/** BYTES is a mesh.v1.Fact. */
+export const FACT_WRITE = record("BYTES DECLARES_ROLLBACK IS_STOP");
 /** Added to the KIND of a STEP_ITEM. */
 export const STEP_FLAG = { RESERVED: 16 } as const;
 export const KEEP_ITEM = group("ID STATE DATA RESULT");
@@ -69,6 +73,9 @@ export const RETRY_FLAGS = record(
   "ONLY_DEAD AWAITS_DEPENDENCIES KEEPS_DELAYS",
   "UNREAD_FROM", // the first sequence that the leader has not read, or false
   "DEAD_DESCENDANTS", // their IDs if only failed work is retried, or false
+  "ANCESTORS", // IDs of the stopped ones to retry too
+  "FACT VALUE", // a FACT_WRITE for the journal of each of its own tasks
+  "IS_RESOLUTION", // the fact is stored even if it is the task's first
   "STEP DIGEST", // the step to retry from; optional
 );
 /** SOURCE is a definition with the new values. PRIORITY and RUN_AT are -1 if unchanged. */
@@ -184,6 +191,7 @@ export const SUSPENSION = record(
   "IS_TIMED", // 1: it resumes at RUN_AT
   "FOR_CHILDREN", // 0, or the RELATIVES that it waits for
   "FOR_SLEEPS FOR_EVENTS",
+  "FOR_CHILD_IDS FOR_RETRIES", // absent for a worker of release 0.6, whose events are named by their slots
 );
 export const RELATIVES = { DIRECT_CHILDREN: 1, ALL_DESCENDANTS: 2, BLOCKING_CHILDREN: 3 } as const;
 
@@ -262,16 +270,20 @@ export const PARENTAGE = record(
 export const STEP = record(
   "INDEX AT KIND NAME FENCE ATTEMPT",
   "DURATION", // -1 for none
-  "VALUE",
-  "RESERVED", // optional; 1 for a reserved name
-  "SENT_NAME EVENT_ID SLOT", // only for a queued event
+  "VALUE", // or the length of one that is stored separately
+  "RESERVED", // optional; 1 if it counts against the reserved limits
+  "SENT_NAME EVENT_ID SLOT", // only for a queued event; otherwise absent or false
+  "FACT", // a mesh.v1.Fact, if that is the kind
 );
-export const STEP_KIND: Readonly<Record<"RUN" | "SLEEP" | "WAIT" | "EVENT" | "LINK", number>> = {
+export const STEP_KIND: Readonly<
+  Record<"RUN" | "SLEEP" | "WAIT" | "EVENT" | "LINK" | "FACT", number>
+> = {
   RUN: StepKind.RUN,
   SLEEP: StepKind.SLEEP,
   WAIT: StepKind.EVENT,
   EVENT: 4,
   LINK: 5,
+  FACT: StepKind.FACT,
 };
 /** A series of TALLY groups. Those after the events are stored only if needed. */
 export const USAGE = record(

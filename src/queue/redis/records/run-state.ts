@@ -5,12 +5,11 @@ import {
   TaskDefinition,
   TaskError,
   type TaskState,
-  type TaskStatus,
+  TaskStatus,
   type TaskSuspension,
   OnDependencyFailure,
 } from "../../../gen/mesh/v1/task.js";
 import { deadlineAtMs, uniqueKeyOf } from "../../state/definition-rules.js";
-import { isWakeEvent } from "../../task/step-rules.js";
 import { parseLaneName } from "../keys.js";
 import { expanded, isAbbreviated } from "./abbreviation.js";
 import {
@@ -42,7 +41,8 @@ import {
   SUSPENSION,
   TREE,
 } from "./layouts.js";
-import { MARKER } from "../../state/step-markers.js";
+import { STOPPED_ERROR } from "../../../contract/workflow/journal.js";
+import { convertWaits, OLD_STOP_ERRORS } from "../../old-formats/worker-names.js";
 
 /**
  * Marks a result stored in a separate key, or an error stack stored in the history. No real text has this
@@ -148,6 +148,21 @@ export function definitionOf(state: RunState): TaskDefinition {
     : stored;
 }
 
+/** Whether a task is dead because its workflow cannot safely continue or roll back. */
+export function isStopped(
+  status: TaskStatus,
+  errorName: string | undefined,
+  { rollback }: TaskOptions,
+): boolean {
+  if (status !== TaskStatus.DEAD) return false;
+  if (rollback !== undefined) return rollback.isActive;
+  return errorName === STOPPED_ERROR || OLD_STOP_ERRORS.includes(errorName ?? "");
+}
+
+export function hasStopped({ status, error, options }: RunState): boolean {
+  return isStopped(status, error?.name, options);
+}
+
 export function listingOf(stored: Packed): Listing {
   const fields = asArray(stored);
   const parentage = fields[LISTING.PARENTAGE];
@@ -164,11 +179,12 @@ export function listingOf(stored: Packed): Listing {
 function suspensionOf(stored: Packed, runAtMs: number): TaskSuspension {
   const fields = asArray(stored);
   const children = fields[SUSPENSION.FOR_CHILDREN];
+  const names = (field: number): string[] => asArray(fields[field]).map(asText);
+  const waits = { sleeps: names(SUSPENSION.FOR_SLEEPS), events: names(SUSPENSION.FOR_EVENTS) };
   return {
-    sleeps: asArray(fields[SUSPENSION.FOR_SLEEPS]).map(asText),
-    events: asArray(fields[SUSPENSION.FOR_EVENTS])
-      .map(asText)
-      .filter((name) => !isWakeEvent(name) && !name.startsWith(MARKER.child)),
+    ...(fields[SUSPENSION.FOR_RETRIES] === undefined
+      ? convertWaits(waits)
+      : { ...waits, retries: names(SUSPENSION.FOR_RETRIES) }),
     children: children !== 0,
     descendants: children === RELATIVES.ALL_DESCENDANTS || undefined,
     wakeAtMs: fields[SUSPENSION.IS_TIMED] === 1 ? runAtMs : undefined,

@@ -7,7 +7,7 @@ import {
 } from "../../../gen/mesh/v1/task.js";
 import type { StoredPendingTask } from "../../task/pending-task.js";
 import { assembleTask } from "../../task/task-from-log.js";
-import { decodeRunState, definitionOf, type RunState } from "./run-state.js";
+import { decodeRunState, definitionOf, hasStopped, type RunState } from "./run-state.js";
 
 /** A task shows only this many of its most recent attempts. */
 const MAX_HISTORY = 20;
@@ -38,6 +38,7 @@ export function taskView(
     children: state.options.children,
     rollback: rollbackOf(state),
     hasUndos: state.finishedAtMs === 0 ? state.options.hasUndos : undefined,
+    stopped: hasStopped(state) || undefined,
     externalId: state.listing?.externalId,
     deadlineAtMs: state.options.deadlineAtMs === 0 ? undefined : state.options.deadlineAtMs,
     waitsFor: state.status === TaskStatus.SCHEDULED ? [...state.options.waitsFor] : [],

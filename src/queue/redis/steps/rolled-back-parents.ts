@@ -2,11 +2,11 @@
 // the undone steps that precede it, or in addition to the child that replaces it.
 import { TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { TaskReader } from "../reader.js";
-import { definitionOf, type RunState } from "../records/run-state.js";
-import { rolledBackChildrenOf } from "../../state/step-markers.js";
-import { readRecords } from "./step-listing.js";
+import { hasStopped, type RunState } from "../records/run-state.js";
+import { CallStatus } from "../../../gen/mesh/v1/workflow.js";
+import type { StoredJournal } from "./journal-reader.js";
 
-/** Each read can hold a page of step results. */
+/** Each read holds a journal in memory. */
 const READS_IN_FLIGHT = 16;
 
 export interface RolledBackParent {
@@ -21,7 +21,7 @@ export interface RolledBackParent {
  * @throws RedisUnavailable
  */
 export async function rolledBackParents(
-  reader: Pick<TaskReader, "getStates" | "getSteps">,
+  reader: Pick<TaskReader, "getStates" | "getJournal">,
   tasks: Iterable<readonly [string, RunState]>,
 ): Promise<ReadonlyMap<string, RolledBackParent>> {
   const found = new Map<string, RolledBackParent>();
@@ -37,14 +37,28 @@ export async function rolledBackParents(
   );
   while (sagas.length > 0) {
     const reads = sagas.splice(0, READS_IN_FLIGHT).map(async ([id, state]) => {
-      const isRolledBack = rolledBackChildrenOf(await readRecords(reader, id));
+      const stored = await reader.getJournal(id);
+      if (stored === undefined) return;
       const parent = { id, isRetryable: hasFailed(state), advice: adviceFor(id, state) };
       for (const [childId, child] of families.get(id) ?? [])
-        if (isRolledBack(definitionOf(child))) found.set(childId, parent);
+        if (isRolledBack(stored, childId) && !isAwaited(stored, childId, child))
+          found.set(childId, parent);
     });
     await Promise.all(reads);
   }
   return found;
+}
+
+export function isRolledBack(
+  { journal, replacedChildren }: StoredJournal,
+  childId: string,
+): boolean {
+  return journal.isRolledBack(childId) || replacedChildren.has(childId);
+}
+
+/** The parent's rollback continues only once an operator has retried or resolved such a child. */
+function isAwaited({ journal }: StoredJournal, childId: string, child: RunState): boolean {
+  return hasStopped(child) && journal.invocationOf(childId)?.status === CallStatus.OPEN;
 }
 
 function hasFailed({ status }: RunState): boolean {

@@ -1,157 +1,189 @@
-// Turns the markers that the SDKs store into failed tries, notices and unused steps, and previews a retry from a step.
-import { createHash } from "node:crypto";
-import { itemsOf, partsOf, stringOf } from "../../../contract/input/json-parts.js";
-import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
-import { noticeOf } from "../../../contract/replay-notices.js";
-import { unknownStepError } from "../../task/step-rules.js";
+// Lists a journal for an operator: its steps, waits and events, their failed tries and their finished undos.
+import { partsOf, stringOf } from "../../../contract/input/json-parts.js";
+import {
+  type CallState,
+  type Entry,
+  isAddressable,
+  stepNameOf,
+} from "../../../contract/workflow/journal.js";
 import {
   type ListTaskStepsResponse,
   type Step,
   type StepFailure,
   StepKind,
   StepStatus,
-  type UndoneStep,
 } from "../../../gen/mesh/v1/steps.js";
-import { type FinalError, finalErrorsOf, MARKER } from "../../state/step-markers.js";
-import type { TaskReader } from "../reader.js";
+import {
+  CallKind,
+  CallStatus,
+  FactType,
+  type ReceivedEvent,
+} from "../../../gen/mesh/v1/workflow.js";
+import { unknownStepError } from "../../task/step-rules.js";
+import { hasStopped } from "../records/run-state.js";
+import { cursorAt, firstPage } from "./journal-pages.js";
+import type { StoredJournal } from "./journal-reader.js";
 
-const FAILED_MARKER = new RegExp(`^${RESERVED_STEP_PREFIX}failed:\\d+:`);
-const UNDONE_MARKER = new RegExp(`^${MARKER.undone}\\d+:(?!cancelled:)(.+)`, "s");
-const UNUSED_MARKER = `${RESERVED_STEP_PREFIX}unused:`;
-const FIRST_FAILURE = `${RESERVED_STEP_PREFIX}failed:1:`;
-const WORKFLOW_MARKER = `${RESERVED_STEP_PREFIX}workflow`;
-const MAX_NOTICES = 20;
-const NO_STEPS: ListTaskStepsResponse = {
-  steps: [],
-  nextCursor: "",
-  failures: [],
-  notices: [],
-  undone: [],
-};
+const PAGE_ITEMS = 1_000;
 
-type ReadPage = (cursor: string) => Promise<ListTaskStepsResponse>;
+/** Its value is a reference. */
+type Item = { readonly atMs: number; readonly value: string } & (
+  | { readonly step: Step; readonly entry?: undefined }
+  | { readonly step?: undefined; readonly entry: Entry }
+);
 
-export interface RetryPreview {
-  readonly id: string;
-  readonly fromStep: string;
-}
-
-/** @throws QueueError "invalid_field" if the task lacks the step to preview */
-export async function publicPage(
-  cursor: string,
-  read: ReadPage,
-  preview?: RetryPreview,
+/**
+ * @param fromStep previews a retry from that step
+ * @throws QueueError "invalid_field" if the task lacks that step, RedisUnavailable
+ */
+export async function listSteps(
+  stored: StoredJournal,
+  offset: number,
+  fromStep?: string,
 ): Promise<ListTaskStepsResponse> {
-  const page = await read(cursor);
-  const records = await readOutline((at) => (at === cursor ? Promise.resolve(page) : read(at)));
-  const unused = unusedKeys(records);
-  const discarded = preview && discardedKeys(records, preview);
-  const steps = page.steps
-    .filter(({ name }) => !name.startsWith(RESERVED_STEP_PREFIX))
-    .map((step) => ({
-      ...step,
-      unused: unused.has(keyOf(step)) || undefined,
-      discarded: discarded?.has(keyOf(step)),
-    }));
-  const notices = records
-    .flatMap(({ kind, name }) => (kind === StepKind.RUN && noticeOf(name)) || [])
-    .slice(0, MAX_NOTICES);
+  const { journal, values, stoppedAt } = stored;
+  const history = journal.history.map((entry) => ({ atMs: entry.atMs, value: entry.value, entry }));
+  const items: Item[] = [...stepsOf(stored, fromStep), ...history].sort((a, b) => a.atMs - b.atMs);
+  const page = firstPage(items.slice(offset), PAGE_ITEMS, ({ value }) => values.bytesOf(value));
+  const valueOf = await values.load(page.map(({ value }) => value));
+  const entries = page.flatMap(({ entry }) => entry ?? []);
   return {
-    ...page,
-    steps,
-    failures: page.steps.flatMap(failuresOf),
-    notices,
-    undone: page.steps.flatMap(undoneOf),
+    steps: page.flatMap(({ step, value }) =>
+      step ? { ...step, value: valueOf(value) || undefined } : [],
+    ),
+    failures: entries.filter(hasFailed).map((entry) => failureOf(entry, valueOf(entry.value))),
+    undone: entries
+      .filter((entry) => !hasFailed(entry))
+      .map(({ fact, fence, atMs }) => ({ name: fact.name, fence, atMs })),
+    notices: [],
+    nextCursor: cursorAt(stored.length, offset + page.length, items.length),
+    stoppedAt: stoppedAt && hasStopped(stored.state) ? stepNameOf(stoppedAt) : undefined,
+    unopened: values.unopened,
   };
 }
 
-/** The final errors of a task's steps, by marked name. @throws RedisUnavailable */
-export async function readFinalErrors(
-  reader: Pick<TaskReader, "getSteps">,
-  id: string,
-): Promise<ReadonlyMap<string, FinalError>> {
-  return finalErrorsOf(await readRecords(reader, id));
+function stepsOf(stored: StoredJournal, fromStep: string | undefined): Item[] {
+  const { id, journal, events } = stored;
+  const from = fromStep === undefined ? undefined : journal.positionOf(fromStep);
+  if (fromStep !== undefined && from === undefined) throw unknownStepError(id, fromStep);
+  const unconsumed = new Map(events.map((event) => [event.slot, event]));
+  const calls = journal.calls.filter(isListed).map((call): Item => {
+    const event = unconsumed.get(call.end?.fact.slot ?? oldSlotOf(stored, call, unconsumed));
+    unconsumed.delete(event?.slot ?? "");
+    const discarded = from === undefined ? undefined : call.position >= from;
+    const step = { ...stepOf(call), ...oldOutcomeOf(stored, call, event), discarded };
+    const result = call.status === CallStatus.COMPLETED ? call.end?.value : undefined;
+    return { atMs: call.first.atMs, value: event?.value ?? result ?? "", step };
+  });
+  const received = Array.from(unconsumed.values(), ({ slot, value, atMs }): Item => {
+    const step = {
+      name: slot,
+      kind: StepKind.EVENT,
+      status: StepStatus.COMPLETED,
+      attempt: 0,
+      fence: 0,
+    };
+    const discarded = from === undefined ? undefined : false;
+    return { atMs, value, step: { ...step, startedAtMs: atMs, finishedAtMs: atMs, discarded } };
+  });
+  return [...calls, ...received];
 }
 
-/** A task's steps and markers, without their results. @throws RedisUnavailable */
-export function readRecords(reader: Pick<TaskReader, "getSteps">, id: string): Promise<Step[]> {
-  return readOutline(async (cursor) => (await reader.getSteps(id, cursor))?.page ?? NO_STEPS);
-}
-
-/** A marker can affect any page, so this reads them all. It keeps only the values of unused markers. */
-async function readOutline(read: ReadPage): Promise<Step[]> {
-  const records: Step[] = [];
-  let cursor = "";
-  do {
-    const page = await read(cursor);
-    for (const step of page.steps)
-      records.push(isUnusedMarker(step) ? step : { ...step, value: undefined });
-    cursor = page.nextCursor;
-  } while (cursor !== "");
-  return records;
-}
-
-function isUnusedMarker({ kind, name }: Step): boolean {
-  return kind === StepKind.RUN && name.startsWith(UNUSED_MARKER);
-}
-
-/** The latest marker wins, and its positions count from the first page. */
-function unusedKeys(records: readonly Step[]): ReadonlySet<string> {
-  const keys = new Set<string>();
-  for (const position of itemsOf(records.findLast(isUnusedMarker)?.value)) {
-    const record = records[Number(position)];
-    if (record !== undefined) keys.add(keyOf(record));
-  }
-  return keys;
-}
-
-/** Whether a retry from a step discards the start of the last rollback. @throws QueueError "invalid_field" */
-export function discardsRollback(records: readonly Step[], preview: RetryPreview): boolean {
-  const start = records.findLast(({ name }) => name.startsWith(MARKER.rollback));
-  return start !== undefined && discardedKeys(records, preview).has(keyOf(start));
-}
-
-/** Follows `first_position` in client-commands.lua. Received events are kept. */
-function discardedKeys(
-  records: readonly Step[],
-  { id, fromStep }: RetryPreview,
-): ReadonlySet<string> {
-  const own = records.filter(({ fence }) => fence !== 0);
-  const digest = createHash("sha256").update(fromStep).digest("hex");
-  const names = [fromStep, FIRST_FAILURE + fromStep];
-  const nests = own.some(({ name }) => name === WORKFLOW_MARKER);
-  const first = own.findIndex(
-    ({ kind, name }) =>
-      names.includes(name) ||
-      name === FIRST_FAILURE + digest ||
-      (nests && kind === StepKind.RUN && names.some((outer) => name.startsWith(`${outer}/`))),
-  );
-  if (first < 0) throw unknownStepError(id, fromStep);
-  return new Set(
-    own
-      .slice(first)
-      .filter(({ kind, status }) => kind !== StepKind.EVENT || status !== StepStatus.COMPLETED)
-      .map(keyOf),
+/** A list shows only in the names of its items' calls. */
+function isListed(call: CallState): boolean {
+  const hasState = call.status !== CallStatus.UNSPECIFIED || call.isUndone;
+  return (
+    hasState && call.kind !== CallKind.EACH && (isAddressable(call) || call.kind === CallKind.UNDO)
   );
 }
 
-function keyOf({ kind, name }: Step): string {
-  return `${kind} ${name}`;
+function stepOf(call: CallState): Step {
+  const { kind, start, end, wakeAtMs, reversal, key } = call;
+  const { attempt, fence, atMs, fact } = end ?? start ?? call.first;
+  return {
+    name: stepNameOf(call),
+    kind:
+      kind === CallKind.SLEEP
+        ? StepKind.SLEEP
+        : kind === CallKind.EVENT
+          ? StepKind.EVENT
+          : StepKind.RUN,
+    status: statusOf(call),
+    attempt,
+    fence,
+    startedAtMs: start?.atMs ?? atMs - fact.durationMs,
+    finishedAtMs: end?.atMs,
+    wakeAtMs: isWait(call) || end === undefined ? wakeAtMs : undefined,
+    reversal: reversal || undefined,
+    idempotencyKey: key || undefined,
+  };
 }
 
-/** A retry from a step keeps these markers. Those of cancelled children stand for no undo. */
-function undoneOf({ kind, name: marker, fence, startedAtMs }: Step): UndoneStep[] {
-  const name = UNDONE_MARKER.exec(marker)?.[1];
-  return kind === StepKind.RUN && name !== undefined ? [{ name, fence, atMs: startedAtMs }] : [];
+function isWait({ kind }: CallState): boolean {
+  return kind === CallKind.SLEEP || kind === CallKind.EVENT || kind === CallKind.CHILDREN;
+}
+
+function statusOf(call: CallState): StepStatus {
+  if (call.isUndone && call.status !== CallStatus.FAILED) return StepStatus.UNDONE;
+  if (call.status === CallStatus.COMPLETED) return StepStatus.COMPLETED;
+  if (call.status === CallStatus.FAILED) return StepStatus.FAILED;
+  if (call.status === CallStatus.TIMED_OUT) return StepStatus.TIMED_OUT;
+  return isWait(call) ? StepStatus.WAITING : StepStatus.STARTED;
+}
+
+function hasFailed({ fact }: Entry): boolean {
+  return fact.type === FactType.TRY_FAILED || fact.type === FactType.FAILED;
 }
 
 /** Omits the error's other properties, because callers who may not read payloads see the result. */
-function failuresOf(step: Step): StepFailure[] {
-  const { kind, name, value = "null", attempt, startedAtMs, finishedAtMs = startedAtMs } = step;
-  if (kind !== StepKind.RUN || !FAILED_MARKER.test(name)) return [];
-  const stored = partsOf(value, "name", "message");
-  const error = [value, stored.name, stored.message]
-    .flatMap((part) => stringOf(part) ?? [])
-    .join(": ");
-  return [{ name: name.replace(FAILED_MARKER, ""), error, attempt, startedAtMs, finishedAtMs }];
+function failureOf({ fact, attempt, atMs }: Entry, value: string): StepFailure {
+  const { name, message, error } = partsOf(value, "name", "message", "error");
+  const ofChild = fact.kind === CallKind.INVOKE ? partsOf(error, "name", "message") : {};
+  const parts = [value, name ?? ofChild.name, message ?? ofChild.message];
+  return {
+    name: stepNameOf(fact),
+    error: parts.flatMap((part) => stringOf(part) ?? []).join(": "),
+    attempt,
+    startedAtMs: atMs - fact.durationMs,
+    finishedAtMs: atMs,
+  };
+}
+
+// A worker of release 0.6 records no end of a wait. It takes the event of the same name, or else compares the start of
+// its attempt with the wait's limit.
+
+function oldSlotOf(
+  { hasFacts }: StoredJournal,
+  call: CallState,
+  events: ReadonlyMap<string, ReceivedEvent>,
+): string {
+  const isInTime = (events.get(call.name)?.atMs ?? Infinity) < (call.wakeAtMs ?? Infinity);
+  return !hasFacts && call.kind === CallKind.EVENT && isInTime ? call.name : "";
+}
+
+function oldOutcomeOf(
+  { hasFacts, state }: StoredJournal,
+  call: CallState,
+  event: ReceivedEvent | undefined,
+): Partial<Step> {
+  if (hasFacts || call.status !== CallStatus.OPEN || !isWait(call)) return {};
+  if (event !== undefined) return { status: StepStatus.COMPLETED, finishedAtMs: event.atMs };
+  if (state.startedAtMs < (call.wakeAtMs ?? Infinity)) return {};
+  const status = call.kind === CallKind.SLEEP ? StepStatus.COMPLETED : StepStatus.TIMED_OUT;
+  return { status, finishedAtMs: call.wakeAtMs };
+}
+
+export async function readFinalErrors(
+  reader: { getJournal(id: string): Promise<StoredJournal | undefined> },
+  id: string,
+) {
+  const failed = ((await reader.getJournal(id))?.journal.calls ?? []).filter(
+    ({ status }) => status === CallStatus.FAILED,
+  );
+  return new Map(
+    failed.map((call) => [
+      stepNameOf(call),
+      { isFatal: call.isFatal, isHandled: call.isSeen, isReplaced: false },
+    ]),
+  );
 }

@@ -43,7 +43,6 @@ const NO_READER = {
   list: unused,
   count: unused,
   deadLetterGroups: unused,
-  getSteps: unused,
   family: { results: unused },
 };
 

@@ -48,7 +48,7 @@ async function submitAll(tasks: Record<string, Partial<TaskDefinition>>): Promis
 
 async function awaitChildren(taskId: string): Promise<void> {
   await log.append(assign([taskId]));
-  const suspension = { sleeps: [], events: [], children: true };
+  const suspension = { sleeps: [], events: [], retries: [], childIds: [], children: true };
   const attempt = { taskId, fence: log.lastIndex, cause: "", runAtMs: 0, suspension };
   await log.append({
     $case: "release",

@@ -96,7 +96,7 @@ function reads(): Record<string, () => Promise<unknown>> {
     "query of a listed key": () => listed.query(queries.task({ uniqueKey: LISTED_KEY.uniqueKey })),
     count: () => reader.count({ statuses: [TaskStatus.DEAD], waitLimitMs: 60_000 }),
     counts: () => reader.counts(),
-    steps: () => reader.getSteps("c", ""),
+    steps: () => reader.getOldSteps("c", ""),
     notices: () => reader.getNoticeTimes(0, 10),
     children: related("r", TaskRelation.CHILDREN),
     descendants: related("r", TaskRelation.DESCENDANTS),

@@ -225,7 +225,7 @@ it.each(["before", "after"])(
     );
     await current.log.append([submit(...keyed), assign(["parent"])]);
     await run(current.log, when === "before" ? ["a", "b"] : ["a"]);
-    const suspension = { sleeps: [], events: [], children: true };
+    const suspension = { sleeps: [], events: [], retries: [], childIds: [], children: true };
     const releases = [
       {
         taskId: "parent",
@@ -306,7 +306,7 @@ it.each<[string, Partial<TaskDefinition>, string]>([
   const keyed = { concurrencyKey: "k" };
   await current.log.append(submit(definition("root", keyed), definition("next", keyed)));
   for (const task of [child("mid", "root"), child("leaf", "mid")]) {
-    const suspension = { sleeps: [], events: [], children: true };
+    const suspension = { sleeps: [], events: [], retries: [], childIds: [], children: true };
     const attempt = {
       taskId: task.parent,
       fence: current.log.lastIndex + 1,
@@ -546,7 +546,7 @@ it("a second parent adopts the task that owns a unique key, and keeps it until t
     ),
   );
   await run(first.log, ["own"], "1");
-  const suspension = { sleeps: [], events: [], children: true };
+  const suspension = { sleeps: [], events: [], retries: [], childIds: [], children: true };
   const releases = [
     { taskId: "q", fence: 1, reason: AttemptOutcome.SUSPENDED, cause: "", runAtMs: 0, suspension },
   ];
@@ -567,7 +567,7 @@ it("a second parent adopts the task that owns a unique key, and keeps it until t
       children: { total: 2, completed: 2, dead: 0 },
       results: [{ id: "a", result: "7" }, { id: "own" }],
     });
-    expect((await log.reader.getSteps("q", ""))?.page.steps).toEqual([]);
+    expect((await log.reader.getOldSteps("q", ""))?.page.steps).toEqual([]);
   }
   const resubmitted = await first.log.append(submitted(sharedChild("c", "q")));
   expect(resubmitted.duplicates).toEqual([{ id: "c", existingId: "a" }]);
@@ -630,7 +630,14 @@ const descendant = (
 const idsOf = ({ results }: ListTaskResultsResponse): string[] => results.map(({ id }) => id);
 
 async function suspendForDescendants(log: AppliedLog, taskId: string): Promise<void> {
-  const suspension = { sleeps: [], events: [], children: true, descendants: true };
+  const suspension = {
+    sleeps: [],
+    events: [],
+    retries: [],
+    childIds: [],
+    children: true,
+    descendants: true,
+  };
   const release = {
     taskId,
     fence: log.lastIndex + 1,

@@ -92,7 +92,14 @@ describe("progress of a task that is suspended", () => {
 
   async function endRun(reason = AttemptOutcome.SUSPENDED): Promise<void> {
     const { fence } = await taskOf(log, "a");
-    const waits = { sleeps: [], events: [], children: false, snoozeMs: 0 };
+    const waits = {
+      sleeps: [],
+      events: [],
+      retries: [],
+      childIds: [],
+      children: false,
+      snoozeMs: 0,
+    };
     const suspension = reason === AttemptOutcome.SUSPENDED ? waits : undefined;
     const releases = [{ taskId: "a", fence, reason, cause: "", runAtMs: 0, suspension }];
     await log.append({ $case: "release", value: { releases } });

@@ -36,7 +36,7 @@ const COMMANDS: Record<RejectedChange["action"], Kind> = {
 };
 const unique = (id: string) => submit(definition(id, { uniqueKey: "k" }));
 const debounced = (id: string) => submit(definition(id, { debounce: { key: "k", delayMs: 0 } }));
-const suspension = { sleeps: [], events: ["go"], children: false };
+const suspension = { sleeps: [], events: ["go"], retries: [], childIds: [], children: false };
 const suspend: Kind = {
   $case: "release",
   value: { releases: [{ ...Release.decode(new Uint8Array()), taskId: "a", fence: 1, suspension }] },

@@ -196,7 +196,14 @@ class Harness {
       case "delayed":
         return { ...lost, runAtMs: this.#nowMs + 10 };
       case "suspended": {
-        const suspension = { sleeps: [], events: [], children: false, snoozeMs: 10 };
+        const suspension = {
+          sleeps: [],
+          events: [],
+          retries: [],
+          childIds: [],
+          children: false,
+          snoozeMs: 10,
+        };
         return { ...lost, reason: AttemptOutcome.SUSPENDED, suspension };
       }
     }

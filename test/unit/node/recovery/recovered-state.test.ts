@@ -19,7 +19,13 @@ test("after a recovery, no worker holds a running task or a suspended run", asyn
   const assignments = ["running", "suspended"].map((taskId) => ({ ...emptyAssignment, taskId }));
   const release = {
     ...{ taskId: "suspended", fence: 2, reason: AttemptOutcome.SUSPENDED, cause: "", runAtMs: 0 },
-    suspension: { sleeps: [], events: [wakeEventOf(2)], children: false },
+    suspension: {
+      sleeps: [],
+      events: [wakeEventOf(2)],
+      retries: [],
+      childIds: [],
+      children: false,
+    },
     workerStartedAtMs: WORKER_STARTED_AT_MS,
   };
   const log = [

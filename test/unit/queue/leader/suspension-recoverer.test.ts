@@ -75,7 +75,13 @@ function assign(taskId: string): number {
 }
 
 function suspend(taskId: string, fence = assign(taskId)): void {
-  const suspension = { sleeps: [], events: [wakeEventOf(fence)], children: false };
+  const suspension = {
+    sleeps: [],
+    events: [wakeEventOf(fence)],
+    retries: [],
+    childIds: [],
+    children: false,
+  };
   const release = { taskId, fence, reason: AttemptOutcome.SUSPENDED, cause: "", runAtMs: 0 };
   append({
     $case: "release",

@@ -109,22 +109,31 @@ function children.count(entry, child_id, family, status, delta)
   end
 end
 
--- A task that waits for its children can name some of them as events. Any one of those then wakes it.
-local CHILD_EVENT = "taskmesh:child:"
+-- The children of which any one wakes a task that waits for its children. A worker of release 0.6 names them as events.
+local function named_children(suspension)
+  if suspension[SUSPENSION.FOR_CHILD_IDS] then return suspension[SUSPENSION.FOR_CHILD_IDS] end
+  local ids = {}
+  for _, event in ipairs(suspension[SUSPENSION.FOR_EVENTS]) do
+    ids[#ids + 1] = string.match(event, "^taskmesh:child:(.+)")
+  end
+  return ids
+end
 
 local function awaits_child(parent, child_id)
-  local name = CHILD_EVENT .. child_id
-  for _, event in ipairs(parent.suspension[SUSPENSION.FOR_EVENTS]) do
-    if event == name then return true end
+  for _, id in ipairs(named_children(parent.suspension)) do
+    if id == child_id then return true end
   end
   return false
 end
 
--- Whether one of the events names a finished child. Other tasks do not count, because a replay may lack them.
-function children.is_any_finished(id, events)
-  local ids = {}
-  for _, event in ipairs(events) do
-    ids[#ids + 1] = string.match(event, "^" .. CHILD_EVENT .. "(.+)")
+-- Whether a new suspension names a finished child. Other tasks do not count, because a replay may lack them. It also
+-- replaces the ID under which a shared child was submitted with its own.
+function children.is_any_finished(id, suspension)
+  local ids = named_children(suspension)
+  if suspension[SUSPENSION.FOR_CHILD_IDS] and family_of(tasks[id])[FAMILY.HAS_LINKS] == 1 then
+    for at, child_id in ipairs(ids) do
+      ids[at] = adoption.linked(id, child_id) or child_id
+    end
   end
   load(ids)
   for _, child_id in ipairs(ids) do

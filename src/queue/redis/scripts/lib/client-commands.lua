@@ -1,12 +1,10 @@
 -- The commands that clients request: Cancel, Retry, Edit and Drop, and Operate, which makes them idempotent.
 -- The first four return the IDs that they have changed, and the REJECTION of the first task that they have not.
 --- @uses attempt-history.lua: record_attempt
---- @uses before-images.lua: save_data_image
 --- @uses commands.lua: strides, transitions
 --- @uses dependencies.lua: dependencies_of, hold_dependencies, mark_awaited, terminate
---- @uses dump-record.lua: dump
 --- @uses edits.lua: edits
---- @uses family.lua: descendants, rollbacks
+--- @uses family.lua: descendants, old_steps, rollbacks
 --- @uses flush.lua: flush
 --- @uses holders.lua: retaining_parent
 --- @uses kept-keys.lua: store_key
@@ -109,68 +107,9 @@ local function with_late_children(requested_ids, from)
   return ids
 end
 
--- The position of the first try, result or wait with this name, or nil. In a workflow, a step begins with the steps
--- that are nested in it. step-listing.ts predicts this position.
-local function first_position(entry, id, name, digest)
-  local failed, first = STEP_KIND.RUN .. ":taskmesh:failed:1:", nil
-  local positions = redis.call(
-    "HMGET",
-    KEY.STEPS .. id,
-    failed .. name,
-    failed .. digest,
-    STEP_KIND.RUN .. ":" .. name,
-    STEP_KIND.SLEEP .. ":" .. name,
-    STEP_KIND.WAIT .. ":" .. name
-  )
-  for _, found in ipairs(positions) do
-    if found then first = math.min(first or math.huge, tonumber(found)) end
-  end
-  if entry[ENTRY.VERSION] < RULE.NESTED_STEPS or not steps.is_workflow(id) then return first end
-  for at = 1, first or steps.count(id) do
-    local record = steps.record_at(id, at)
-    local step = string.gsub(record[STEP.NAME], "^taskmesh:failed:1:", "")
-    if record[STEP.KIND] == STEP_KIND.RUN and string.sub(step, 1, #name + 1) == name .. "/" then return at end
-  end
-  return first
-end
-
--- Discards the records from a position on, except events, notices, the markers of undone steps and links to shared
--- children. Queued events move up, in order, into the slots of discarded waits that had timed out.
-local function discard_steps(entry, id, from)
-  if dump then save_data_image(id, tasks[id], true) end
-  local closing_position = rollbacks.rewind(entry, id, from)
-  local usage, kept, unqueued, last_slots = USAGE { STEPS = 0, STEP_BYTES = 0, EVENTS = 0, EVENT_BYTES = 0 }, {}, {}, {}
-  for at = 1, steps.count(id) do
-    local record = steps.record_at(id, at)
-    local kind = record[STEP.KIND]
-    if at < from then
-      steps.charge(usage, record)
-    else
-      redis.call("HDEL", KEY.STEPS .. id, at, kind .. ":" .. record[STEP.NAME])
-      if
-        kind == STEP_KIND.EVENT
-        or kind == STEP_KIND.LINK
-        or (entry[ENTRY.VERSION] >= RULE.KEPT_NOTICES and steps.marker_kind(record) == "notice")
-        or (entry[ENTRY.VERSION] >= RULE.UNDOS and steps.marker_kind(record) == "undone")
-        or at == closing_position
-      then
-        kept[#kept + 1] = record
-      end
-      if kind == STEP_KIND.EVENT and not record[STEP.SLOT] then unqueued[record[STEP.NAME]] = true end
-    end
-  end
-  -- A record with a newer fence keeps a worker from continuing a suspended run that it has in memory.
-  local name = string.format("taskmesh:retried:%.0f:%d", entry[ENTRY.INDEX], from)
-  kept[#kept + 1] = steps.new_marker(entry, name)
-  for _, record in ipairs(kept) do
-    local sent_name = record[STEP.SENT_NAME]
-    if sent_name then
-      steps.assign_slot(id, record, last_slots[sent_name] or 0, unqueued)
-      last_slots[sent_name] = record[STEP.SLOT]
-    end
-    steps.charge(usage, record)
-    steps.append(id, usage, record)
-  end
+local function append_retry_fact(entry, id, fact, value)
+  steps.append_fact(entry, id, fact[FACT_WRITE.BYTES], value)
+  if fact[FACT_WRITE.DECLARES_ROLLBACK] and not rollback_phase(tasks[id]) then rollbacks.declare(entry, id, true) end
 end
 
 -- Retry: returns dead or cancelled tasks to their original queue position, with no attempts and no deadline.
@@ -178,16 +117,16 @@ end
 -- The argument is a RETRY_FLAGS record.
 local function retry(entry, command)
   --- @unpacks RETRY_FLAGS
-  local only_dead, awaits_dependencies, keeps_delays, unread_from, dead_descendants, step, digest =
+  local only_dead, awaits_dependencies, keeps_delays, unread_from, dead_descendants, ancestors =
     unpack(command[CLIENT_COMMAND.ARGUMENT])
+  local flags = command[CLIENT_COMMAND.ARGUMENT]
   local ids = unread_from and with_late_children(command[CLIENT_COMMAND.ITEMS], unread_from)
-    or command[CLIENT_COMMAND.ITEMS]
+    or { unpack(command[CLIENT_COMMAND.ITEMS]) }
   local own_count = #ids
-  if dead_descendants then
-    load(dead_descendants)
-    ids = { unpack(ids) }
-    for i, id in ipairs(dead_descendants) do
-      ids[own_count + i] = id
+  for _, relatives in ipairs({ dead_descendants or {}, ancestors }) do
+    load(relatives)
+    for _, id in ipairs(relatives) do
+      ids[#ids + 1] = id
     end
   end
   local changed, previous_status, is_retried, rejection = {}, {}, {}, nil
@@ -204,21 +143,24 @@ local function retry(entry, command)
         entry[ENTRY.VERSION] >= RULE.KEPT_DELAYS
         or ((keeps_delays or i > #command[CLIENT_COMMAND.ITEMS]) and family_of(state, true)[FAMILY.BY_ANCESTOR] == 1)
       )
-    local cut = step and first_position(entry, id, step, digest)
+    local step = i <= own_count and flags[RETRY_FLAGS.STEP]
+    local has_journal = is_retryable and (steps.has_facts(id) or (i <= own_count and flags[RETRY_FLAGS.IS_RESOLUTION]))
+    local cut = step and not has_journal and old_steps.first_position(entry, id, step, flags[RETRY_FLAGS.DIGEST])
     local reason = (not state and REJECTION.NO_TASK)
       or (not is_retryable and REJECTION.NOT_FAILED)
       or key_conflict(state, step)
-      or (step and not cut and REJECTION.UNKNOWN_STEP)
+      or (step and not has_journal and not cut and REJECTION.UNKNOWN_STEP)
     if reason then
       rejection = rejection or reason
     else
-      if cut then discard_steps(entry, id, cut) end
+      if cut then old_steps.discard(entry, id, cut) end
       revive(entry, id, state)
-      -- A rollback must replay the errors that the handler received, or it would not reach the same steps.
-      if rollback_phase(state) == ROLLBACK_PHASE.ACTIVE then
-        steps.append_marker(entry, id, "continued")
-      elseif dead_descendants and steps.is_workflow(id) then
-        steps.append_marker(entry, id, "rerun")
+      if not has_journal then
+        old_steps.mark_retry(entry, id, dead_descendants and i <= #ids - #ancestors)
+      elseif i <= own_count then
+        append_retry_fact(entry, id, flags[RETRY_FLAGS.FACT], flags[RETRY_FLAGS.VALUE])
+      else
+        steps.append_fact(entry, id, FACT_TYPE.RETRIED)
       end
       if keeps_delay then
         state[STATUS], state[RUN_AT] = SCHEDULED, run_at

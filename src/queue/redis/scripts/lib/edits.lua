@@ -96,6 +96,7 @@ setmetatable(edits, {
     -- Whether a suspended task waits for anything other than the end of a snooze.
     local function has_waits(suspension)
       if suspension[SUSPENSION.FOR_CHILDREN] ~= 0 or #suspension[SUSPENSION.FOR_SLEEPS] > 0 then return true end
+      if #(suspension[SUSPENSION.FOR_RETRIES] or {}) > 0 then return true end
       for _, event in ipairs(suspension[SUSPENSION.FOR_EVENTS]) do
         if not string.find(event, WAKE_EVENT) then return true end
       end

@@ -1,6 +1,6 @@
 -- A task whose steps have undos runs once more before it becomes dead or cancelled. Its ROLLBACK option tracks
--- that for the mesh, and markers among its steps tell its worker. The two always change together.
---- @uses family.lua: rollbacks
+-- that for the mesh, and facts in its journal tell its worker. The two always change together.
+--- @uses family.lua: old_steps, rollbacks
 --- @uses options.lua: options_of, remove_from_wait_indexes, rollback_phase, set_options
 --- @uses outcome.lua: resume
 --- @uses steps.lua: steps
@@ -35,26 +35,29 @@ function rollbacks.begin(entry, id, status)
   }
   set_rollback(state, options, rollback)
   state[ATTEMPTS], state[LOSSES], state[LAPSES], state[FINISHED_AT] = 0, 0, 0, 0
-  -- The rollback must stop the invoked children, which a stored task may name only in its suspension.
-  if state.suspension and entry[ENTRY.VERSION] >= RULE.INVOKED_BY_SUSPENSION then
-    for _, event in ipairs(state.suspension[SUSPENSION.FOR_EVENTS]) do
-      local child_id = string.match(event, "^taskmesh:child:(.+)")
-      if child_id then steps.append_marker(entry, id, "invoked", child_id) end
-    end
+  if steps.has_facts(id) then
+    steps.append_fact(entry, id, FACT_TYPE.ROLLBACK_STARTED)
+  else
+    old_steps.begin_rollback(entry, id)
   end
-  steps.append_marker(entry, id, "rollback")
   resume(entry, id)
 end
 
--- Restores what the rollback replaced, and returns the status that the task must now get.
-function rollbacks.finish(entry, id)
+-- Restores what the rollback replaced, and returns the status that the task must now get. A rollback that a final
+-- step has prevented leaves no trace in the task.
+function rollbacks.finish(entry, id, is_final)
   local state = tasks[id]
   local options = options_of(state)
   --- @unpacks ROLLBACK
   local _, index, status, attempts, error = unpack(options[OPTION.ROLLBACK])
-  set_rollback(state, options, ROLLBACK { PHASE = ROLLBACK_PHASE.FINISHED, INDEX = index, STATUS = status })
+  local finished = ROLLBACK { PHASE = ROLLBACK_PHASE.FINISHED, INDEX = index, STATUS = status }
+  set_rollback(state, options, is_final and ROLLBACK { PHASE = ROLLBACK_PHASE.DECLARED } or finished)
   state[ATTEMPTS], state[ERROR] = attempts, error
-  steps.append_marker(entry, id, "rolled-back")
+  if steps.has_facts(id) then
+    steps.append_fact(entry, id, FACT_TYPE.ROLLBACK_FINISHED)
+  else
+    old_steps.append_marker(entry, id, "rolled-back")
+  end
   return status
 end
 
@@ -64,22 +67,4 @@ function rollbacks.incomplete_ending()
   return DEAD,
     "\10" .. string.char(#message) .. message .. "\18" .. string.char(#name) .. name, -- a TaskError
     FAILURE { OUTCOME = ATTEMPT_OUTCOME.FAILED, MESSAGE = message }
-end
-
--- Call it before the records from a position on are discarded. Returns the position of a marker that must stay,
--- if a finished rollback would look active without it.
-function rollbacks.rewind(entry, id, from)
-  if not rollback_phase(tasks[id]) then return nil end
-  local has_undos, is_active, closing_position = false, false, nil
-  for at = 1, steps.count(id) do
-    if at >= from and not is_active then break end
-    local kind = steps.marker_kind(steps.record_at(id, at))
-    if kind == "rolled-back" then
-      is_active, closing_position = false, at
-    elseif at < from then
-      has_undos, is_active = has_undos or kind == "undoable", is_active or kind == "rollback"
-    end
-  end
-  if not is_active then rollbacks.declare(entry, id, has_undos) end
-  return closing_position
 end

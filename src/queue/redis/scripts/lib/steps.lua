@@ -1,15 +1,18 @@
--- The steps and events of a task: one append-only hash. step-reader.ts decodes the same records.
+-- The facts and events of a task: one append-only hash. step-records.ts decodes the same records.
 --   <position>     a STEP record, from 1
 --   <kind>:<name>  the position of that record
 --   usage          a USAGE record
 --   id:<name>\1<event ID>, last:<name>
 --                  the slot of a queued event, and of the latest one of a name
---   lookups        the number of those fields, plus this one
--- The slots of an event name are "<name>", "<name>#2" and so on, which are also the names of a workflow's waits.
+--   facts          present if there is a fact. Otherwise the rules of old-steps.lua apply.
+--   value:<position>
+--                  the large value of a fact, so that the journal can be read without it
+--   lookups        the number of the fields from id: on, plus this one
+-- The slots of an event name are "<name>", "<name>#2" and so on.
 -- A link (see adoption.lua) has a submitted ID as its name, the task that it resolves to as its value, and
 -- the submission's sequence in place of the fence, negated if it added no child. ADOPTED indexes the links.
--- Records never change, so the hash as of an earlier log index is a prefix of the current one. Only a retry
--- from a step removes records, and it saves a before-image.
+-- Records never change, so the hash as of an earlier log index is a prefix of the current one. Only
+-- old-steps.lua removes records, and it saves a before-image.
 --- @uses keys.lua: KEY
 --- @defines steps
 
@@ -46,7 +49,11 @@ function steps.find(id, kind, name)
   return position and redis.call("HGET", KEY.STEPS .. id, position)
 end
 
-function steps.is_workflow(id)
+function steps.has_facts(id)
+  return redis.call("HGET", KEY.STEPS .. id, "facts")
+end
+
+function steps.is_old_workflow(id)
   return steps.position(id, STEP_KIND.RUN, "taskmesh:workflow")
 end
 
@@ -78,19 +85,31 @@ function steps.charge(usage, record)
   for slot = #usage + 1, at + TALLY.BYTES do
     usage[slot] = 0
   end
-  local bytes = #record[STEP.NAME] + #record[STEP.VALUE] + #(record[STEP.EVENT_ID] or "")
+  local bytes = #record[STEP.NAME] + #record[STEP.VALUE] + #(record[STEP.EVENT_ID] or record[STEP.FACT] or "")
   usage[at + TALLY.COUNT], usage[at + TALLY.BYTES] = usage[at + TALLY.COUNT] + 1, usage[at + TALLY.BYTES] + bytes
   return at
 end
 
--- The kind of a marker, which is named "taskmesh:<kind>:…". A false value for any other record.
-function steps.marker_kind(record)
-  return record[STEP.KIND] == STEP_KIND.RUN and string.match(record[STEP.NAME], "^taskmesh:([^:]+):")
+function steps.set_lookups(id, ...)
+  local added = redis.call("HSET", KEY.STEPS .. id, ...)
+  if added == 0 then return end
+  redis.call("HSET", KEY.STEPS .. id, "lookups", (redis.call("HGET", KEY.STEPS .. id, "lookups") or 1) + added)
 end
 
 -- The usage must include the record.
 function steps.append(id, usage, record)
   local position = tostring((steps.totals(usage)))
+  if record[STEP.KIND] == STEP_KIND.LINK then
+    redis.call("ZADD", KEY.ADOPTED .. id, "NX", record[STEP.FENCE], record[STEP.VALUE])
+  elseif record[STEP.SLOT] then
+    local name, event_id, slot = unpack(record, STEP.SENT_NAME, STEP.SLOT)
+    steps.set_lookups(id, "id:" .. name .. "\1" .. event_id, slot, "last:" .. name, slot)
+  elseif record[STEP.FACT] and #record[STEP.VALUE] > LIMIT.INLINE_FACT_VALUE_BYTES then
+    steps.set_lookups(id, "facts", 1, "value:" .. position, record[STEP.VALUE])
+    record[STEP.VALUE] = #record[STEP.VALUE]
+  elseif record[STEP.FACT] then
+    steps.set_lookups(id, "facts", 1)
+  end
   redis.call(
     "HSET",
     KEY.STEPS .. id,
@@ -101,39 +120,39 @@ function steps.append(id, usage, record)
     record[STEP.KIND] .. ":" .. record[STEP.NAME],
     position
   )
-  if record[STEP.KIND] == STEP_KIND.LINK then
-    redis.call("ZADD", KEY.ADOPTED .. id, "NX", record[STEP.FENCE], record[STEP.VALUE])
-  elseif steps.marker_kind(record) == "notice" then
-    redis.call("ZADD", KEY.NOTICED, record[STEP.AT], id)
-  elseif record[STEP.SLOT] then
-    local name, event_id, slot = unpack(record, STEP.SENT_NAME, STEP.SLOT)
-    local added = redis.call("HSET", KEY.STEPS .. id, "id:" .. name .. "\1" .. event_id, slot, "last:" .. name, slot)
-    redis.call("HSET", KEY.STEPS .. id, "lookups", (redis.call("HGET", KEY.STEPS .. id, "lookups") or 1) + added)
-  end
 end
 
--- Appends a marker of the mesh, which no limit applies to. Its newer fence keeps a worker from continuing a suspended
--- run that it has in memory. The default subject is the entry's index.
-function steps.append_marker(entry, id, kind, subject)
-  local name = "taskmesh:" .. kind .. ":" .. (subject or string.format("%.0f", entry[ENTRY.INDEX]))
-  if steps.position(id, STEP_KIND.RUN, name) then return end
-  local usage, record = steps.usage(id), steps.new_marker(entry, name)
+function steps.new_fact(entry, name, fence, attempt, bytes, value, reserved)
+  return STEP {
+    INDEX = entry[ENTRY.INDEX],
+    AT = entry[ENTRY.AT_MS],
+    KIND = STEP_KIND.FACT,
+    NAME = name,
+    FENCE = fence,
+    ATTEMPT = attempt,
+    DURATION = -1,
+    VALUE = value,
+    RESERVED = reserved or 0,
+    SENT_NAME = false,
+    EVENT_ID = false,
+    SLOT = false,
+    FACT = bytes,
+  }
+end
+
+-- Appends a fact of the mesh, which no limit applies to. `fact` is a FACT_TYPE, or the bytes of a whole fact.
+function steps.append_fact(entry, id, fact, value)
+  local usage = steps.usage(id)
+  local name = "mesh:" .. steps.totals(usage)
+  local bytes = type(fact) == "number" and "\8" .. string.char(fact) or fact
+  local record = steps.new_fact(entry, name, entry[ENTRY.INDEX], 0, bytes, value or "", 1)
   steps.charge(usage, record)
   steps.append(id, usage, record)
 end
 
-function steps.new_marker(entry, name)
-  return STEP {
-    INDEX = entry[ENTRY.INDEX],
-    AT = entry[ENTRY.AT_MS],
-    KIND = STEP_KIND.RUN,
-    NAME = name,
-    FENCE = entry[ENTRY.INDEX],
-    ATTEMPT = 0,
-    DURATION = -1,
-    VALUE = "",
-    RESERVED = 1,
-  }
+function steps.value_of(id, position, record)
+  if type(record[STEP.VALUE]) == "string" then return record[STEP.VALUE] end
+  return redis.call("HGET", KEY.STEPS .. id, "value:" .. position)
 end
 
 -- A parent that completes drops its unfinished adopted tasks from ADOPTED, but keeps their links. A snapshot marks
@@ -149,6 +168,7 @@ function steps.export(id, index)
     if record[STEP.KIND] == STEP_KIND.LINK and not redis.call("ZSCORE", KEY.ADOPTED .. id, record[STEP.VALUE]) then
       record[STEP.DURATION] = DROPPED_LINK_DURATION
     end
+    record[STEP.VALUE] = steps.value_of(id, position, record)
     records[position] = record
   end
   return #records > 0 and cmsgpack.pack(records) or ""

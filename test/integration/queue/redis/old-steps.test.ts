@@ -1,9 +1,8 @@
-// Tests how Redis applies steps, events and suspensions.
+// Tests how Redis applies events, and the steps and suspensions of release 0.6 and earlier.
 import type { Redis } from "ioredis";
 import { beforeEach, describe, expect, test } from "vitest";
 import { STEP_LIMITS, wakeEventOf } from "../../../../src/contract/input/request-limits.js";
 import {
-  type ListTaskStepsResponse,
   type Step,
   StepKind,
   StepStatus,
@@ -11,7 +10,7 @@ import {
   type Suspension,
 } from "../../../../src/gen/mesh/v1/steps.js";
 import { AttemptOutcome, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
-import { publicPage } from "../../../../src/queue/redis/steps/step-listing.js";
+import { listSteps } from "../../../../src/queue/redis/steps/step-listing.js";
 import { type AuditFinding, RedisAudit } from "../../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../../src/queue/redis/dump.js";
 import { RedisRestorer } from "../../../../src/queue/redis/restorer.js";
@@ -62,7 +61,14 @@ function record(...steps: StepWrite[]): CommandKind {
 }
 
 function suspend(waits: Partial<Suspension>, fence = 1): CommandKind {
-  const suspension = { sleeps: [], events: [], children: false, ...waits };
+  const suspension = {
+    sleeps: [],
+    events: [],
+    childIds: [],
+    retries: [],
+    children: false,
+    ...waits,
+  };
   const releases = [
     { taskId: "a", fence, reason: AttemptOutcome.SUSPENDED, cause: "", runAtMs: 0, suspension },
   ];
@@ -92,7 +98,7 @@ async function recordAndGetVerdicts(...steps: StepWrite[]): Promise<unknown> {
 }
 
 async function stepsOf(id: string, cursor = ""): Promise<Step[]> {
-  const { steps = [], nextCursor = "" } = (await log.reader.getSteps(id, cursor))?.page ?? {};
+  const { steps = [], nextCursor = "" } = (await log.reader.getOldSteps(id, cursor))?.page ?? {};
   return nextCursor === "" ? steps : [...steps, ...(await stepsOf(id, nextCursor))];
 }
 
@@ -263,7 +269,7 @@ test("a wake event resumes a task, but is not shown in its suspension", async ()
 test("one wake event does not count toward the limit on parallel waits", () => {
   const sleeps = Array.from({ length: STEP_LIMITS.openWaits }, (_, i) => String(i));
   const errorOf = (...events: string[]): unknown =>
-    suspensionProblem({ sleeps, events, children: false });
+    suspensionProblem({ sleeps, events, retries: [], childIds: [], children: false });
   expect(errorOf(wakeEventOf(1))).toBeUndefined();
   expect(errorOf(wakeEventOf(1), "ok")).toContain("not 1001");
   expect(errorOf(wakeEventOf(1), wakeEventOf(2))).toContain("not 1001");
@@ -271,7 +277,7 @@ test("one wake event does not count toward the limit on parallel waits", () => {
 
 test("a listing has the fence of the previous run only if that run was suspended", async () => {
   const suspendedFence = async (): Promise<unknown> =>
-    (await log.reader.getSteps("a", ""))?.suspendedFence;
+    (await log.reader.getOldSteps("a", ""))?.suspendedFence;
   await start("a");
   expect(await suspendedFence()).toBe(0);
   const { index } = await log.append([record(wait("ok")), suspend({ snoozeMs: 0 }), assign(["a"])]);
@@ -450,9 +456,8 @@ describe("version 6", () => {
     await log.append(
       record(WORKFLOW, ...steps, wait("late", 0), wait("m"), message(1), message(2), step("y")),
     );
-    const read = async (at: string): Promise<ListTaskStepsResponse> =>
-      (await log.reader.getSteps("a", at))?.page ?? expect.unreachable();
-    const preview = await publicPage("", read, { id: "a", fromStep });
+    const stored = (await log.reader.getJournal("a")) ?? expect.unreachable();
+    const preview = await listSteps(stored, 0, fromStep);
     await log.append([cancel("a"), retryFrom(fromStep)]);
     const kept = (await stepsOf("a")).map(({ name }) => name);
     expect(preview.steps.filter((one) => one.discarded).map(({ name }) => name)).toEqual(expected);
@@ -461,18 +466,12 @@ describe("version 6", () => {
     );
   });
 
-  test("a notice survives a retry from a step and a rebuild, and is removed with its task", async () => {
-    await log.append([
-      record(step("x"), step("taskmesh:notice:step-rerun:x")),
-      cancel("a"),
-      retryFrom("x"),
-    ]);
+  test("a notice survives a retry from a step and a rebuild", async () => {
+    const notice = "taskmesh:notice:step-rerun:x";
+    await log.append([record(step("x"), step(notice)), cancel("a"), retryFrom("x")]);
     await rebuildFromSnapshot();
-    expect([...(await log.reader.getNoticeTimes(0, 9))]).toEqual([["a", AT_MS]]);
-    expect((await log.reader.getNoticeTimes(AT_MS + 1, 9)).size).toBe(0);
-    const { index } = await log.append(assign(["a"]));
-    await log.append([finish(dead("a", index)), drop("a")]);
-    expect((await log.reader.getNoticeTimes(0, 9)).size).toBe(0);
+    expect((await stepsOf("a")).map(({ name }) => name)).toContain(notice);
+    expect(await audit()).toEqual([]);
   });
 });
 

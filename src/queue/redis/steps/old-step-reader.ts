@@ -1,75 +1,65 @@
-// Reads the steps of a task, as scripts/lib/steps.lua stores them.
+// Reads the steps of a task without facts, as a worker of release 0.6 replays them.
 import {
   type ListTaskStepsResponse,
-  type SendEventRequest,
   type Step,
   StepKind,
   StepStatus,
 } from "../../../gen/mesh/v1/steps.js";
-import { decryptSteps } from "../../../security/encryption/decrypt.js";
+import { decryptStepValues } from "../../../security/encryption/decrypt.js";
 import { InvalidCursor } from "../errors.js";
-import { asArray, asNumber, asText, type Packed, readPacked } from "../records/message-pack.js";
+import { asArray, asNumber, readPacked } from "../records/message-pack.js";
 import { RedisScript } from "../script.js";
 import type { Keyspace } from "../keyspace.js";
-import { STEP, STEP_KIND } from "../records/layouts.js";
+import { STEP_KIND } from "../records/layouts.js";
+import { MARKER } from "../../old-formats/worker-names.js";
+import { ownerOf, recordOf, type StepRecord } from "./step-records.js";
 
 const PAGE_STEPS = 1_000;
 /** A page may exceed this by one value. */
 const PAGE_BYTES = 1_048_576;
 
-const readScript = new RedisScript("steps-read.lua");
-const eventScript = new RedisScript("event-read.lua");
+const readScript = new RedisScript("old-steps-read.lua");
 
-export interface StoredSteps {
+export interface OldSteps {
   /** 0 if the task is not running. */
   readonly runningFence: number;
   /** The fence of the last ended attempt if it was suspended, or else 0. */
   readonly suspendedFence: number;
+  /** The page is then empty. */
+  readonly hasFacts: boolean;
   readonly page: ListTaskStepsResponse;
-}
-
-interface StepRecord {
-  readonly atMs: number;
-  readonly kind: number;
-  readonly name: string;
-  /** Differs from `name` for an event in a numbered slot. */
-  readonly sentName: string;
-  readonly fence: number;
-  readonly attempt: number;
-  readonly durationMs: number | undefined;
-  readonly value: string | undefined;
 }
 
 /**
  * Returns undefined if there is no such task.
  * @throws InvalidCursor, RedisUnavailable
  */
-export async function readSteps(
+export async function readOldSteps(
   keyspace: Keyspace,
   id: string,
   cursor: string,
-): Promise<StoredSteps | undefined> {
+): Promise<OldSteps | undefined> {
   if (!/^\d{0,9}$/.test(cursor)) throw new InvalidCursor();
   const args = [id, Number(cursor), PAGE_STEPS, PAGE_BYTES];
   const reply = await readScript.call<Buffer | null>(keyspace, args);
   if (reply === null) return undefined;
-  const [fence, startedAtMs, next, items, suspendedFence] = asArray(readPacked(reply));
-  const steps = asArray(items).map((item) => {
+  const [fence, startedAtMs, next, items, suspendedFence, hasFacts] = asArray(readPacked(reply));
+  const stored = asArray(items).map((item) => {
     const [first, second] = asArray(item);
     const record = recordOf(first);
     const event = second === undefined ? undefined : recordOf(second);
-    return {
-      step: stepOf(record, event, asNumber(startedAtMs)),
-      sentName: (event ?? record).sentName,
-    };
+    const step = stepOf(record, event, asNumber(startedAtMs));
+    return { step, owner: ownerOf(event ?? record), value: step.value ?? "" };
   });
-  const nextCursor = next === 0 ? "" : String(asNumber(next));
+  const { values, unopened } = decryptStepValues(id, stored, keyspace.keyring);
   return {
     runningFence: asNumber(fence),
     suspendedFence: asNumber(suspendedFence),
+    hasFacts: hasFacts === true,
     page: {
-      ...decryptSteps(id, steps, keyspace.keyring),
-      nextCursor,
+      steps: stored.map(({ step }, at) => ({ ...step, value: values[at] || undefined })),
+      unopened,
+      nextCursor: next === 0 ? "" : String(asNumber(next)),
       failures: [],
       notices: [],
       undone: [],
@@ -77,36 +67,11 @@ export async function readSteps(
   };
 }
 
-/**
- * The value of the stored event that this one repeats. Undefined if it is gone, or cannot be decrypted.
- * @throws RedisUnavailable
- */
-export async function readEventValue(
-  keyspace: Keyspace,
-  { id, name, eventId = "" }: SendEventRequest,
-): Promise<string | undefined> {
-  const reply = await eventScript.call<Buffer | null>(keyspace, [id, name, eventId]);
-  if (reply === null) return undefined;
-  const record = recordOf(readPacked(reply));
-  const stored = { step: stepOf(record, undefined, 0), sentName: record.sentName };
-  const { steps, unopened } = decryptSteps(id, [stored], keyspace.keyring);
-  return unopened === undefined ? steps[0]?.value : undefined;
-}
-
-function recordOf(packed: Packed | undefined): StepRecord {
-  const fields = asArray(packed);
-  const name = fields[STEP.NAME];
-  const durationMs = fields[STEP.DURATION];
-  return {
-    atMs: asNumber(fields[STEP.AT]),
-    kind: asNumber(fields[STEP.KIND]),
-    name: asText(name),
-    sentName: asText(fields[STEP.SENT_NAME] ?? name),
-    fence: asNumber(fields[STEP.FENCE]),
-    attempt: asNumber(fields[STEP.ATTEMPT]),
-    durationMs: asNumber(durationMs) < 0 ? undefined : asNumber(durationMs),
-    value: asText(fields[STEP.VALUE]) || undefined,
-  };
+/** Whether a worker without undos would misread a task with this record. */
+export function needsUndoSupport({ kind, name }: Step): boolean {
+  return (
+    kind === StepKind.RUN && (name.startsWith(MARKER.rollback) || name.startsWith(MARKER.undone))
+  );
 }
 
 /**
