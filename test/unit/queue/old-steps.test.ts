@@ -1,8 +1,7 @@
 // Converts the records that each release has stored. test/e2e/compatibility/record-steps.mjs writes them.
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
-import { type CallState, Journal } from "../../../src/contract/workflow/journal.js";
-import { keyNameOf } from "../../../src/contract/workflow/replay-state.js";
+import { type CallState, Journal, keyNameOf } from "../../../src/contract/workflow/journal.js";
 import { CallKind, CallStatus, Reversal } from "../../../src/gen/mesh/v1/workflow.js";
 import {
   convertSteps,
@@ -34,13 +33,12 @@ function recordsOf(rows: readonly Row[]): OldRecord[] {
   }));
 }
 
-function convert(rows: readonly Row[], childType = "child") {
+function convert(rows: readonly Row[], childType = "child", awaitsRetry = false) {
   const records = recordsOf(rows);
-  const conversion = convertSteps(
-    records,
-    "T",
-    new Map(invokedChildIds(records).map((id) => [id, childType])),
-  );
+  const conversion = convertSteps(records, "T", {
+    childTypes: new Map(invokedChildIds(records).map((id) => [id, childType])),
+    awaitsRetry,
+  });
   return { ...conversion, journal: new Journal(conversion.entries, conversion.salt) };
 }
 
@@ -63,7 +61,11 @@ function summaryOf(rows: readonly Row[], childType?: string): string {
       .filter(Boolean)
       .join(" ");
   const calls = journal.calls.toSorted((a, b) => (a.order || 2 ** 24) - (b.order || 2 ** 24));
-  const state = [journal.isRollingBack && "ROLLBACK", salt && "SALTED", children && "REPLACED"];
+  const state = [
+    journal.isRollingBack && "ROLLBACK",
+    salt && "SALTED",
+    children.replaced.size > 0 && "REPLACED",
+  ];
   return [...state.filter(Boolean), ...calls.map(describeCall)].join(", ");
 }
 
@@ -141,6 +143,40 @@ describe("a conversion", () => {
       status: CallStatus.COMPLETED,
       end: { value: '{"id":7}' },
     });
+  });
+
+  test("shows a rolled-back task as such until it is retried", () => {
+    const rows = steps(
+      ...ANNOUNCED,
+      "charge",
+      "!rollback:2",
+      "undo:charge",
+      "!undone:1:charge",
+      "!rolled-back:3",
+    );
+    const { journal } = convert(rows, "", true);
+    expect(journal.calls).toMatchObject([
+      { name: "charge", isUndone: true },
+      { kind: CallKind.UNDO },
+    ]);
+    expect(journal.history).toHaveLength(1);
+  });
+
+  test("requires only the children that a replay submits again", () => {
+    const submitted = (number: number, step: string | null, hasKey: boolean, id: string): string =>
+      `!submitted:1:${number} = ${JSON.stringify([["mail", step, hasKey, 0], [[id, "", true]]])}`;
+    const { children } = convert(
+      steps(
+        "!workflow",
+        submitted(1, "batch", false, "inside"),
+        "batch",
+        submitted(2, null, false, "top"),
+        submitted(3, null, true, "keyed"),
+      ),
+    );
+    const ids = ["inside", "top", "keyed"];
+    expect(ids.filter((id) => children.isClaimable(id))).toEqual(["top", "keyed"]);
+    expect(ids.filter((id) => children.isRequired({ id, type: "mail" }))).toEqual(["top"]);
   });
 
   test("keeps the end of a backoff", () => {

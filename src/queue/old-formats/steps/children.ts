@@ -1,9 +1,9 @@
-// Converts open invocations and the waits for children. A replay finds the children themselves by their IDs or data.
+// Converts open invocations and the waits for children.
 import { childStepOf } from "../../../contract/marker-names.js";
 import { TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { CallKind, FactType } from "../../../gen/mesh/v1/workflow.js";
 import { END, type History, jsonOf, type Marker, numbered, split } from "./history.js";
-import { childIdOf, type StepNames } from "./step-names.js";
+import type { StepNames } from "./step-names.js";
 
 /** A wait's outcome, as either SDK has stored it for a plain handler or a workflow. */
 interface Checkpoint extends Counts {
@@ -15,13 +15,6 @@ interface Checkpoint extends Counts {
 }
 
 type Counts = Record<"total" | "completed" | "dead" | "cancelled", number>;
-
-type Submitted =
-  | { readonly entries: { slot: string; id?: string; group?: string; variant?: string }[] }
-  | [
-      origin: [type: string, step: unknown, hasKey: boolean],
-      [identity: string, id: string, isConfirmed: boolean][],
-    ];
 
 /** @param types of the children in `invoked:` markers. One that is missing was never submitted. */
 export function convertOpenInvocations(
@@ -52,63 +45,9 @@ export function convertOpenInvocations(
       history.add(rollbackAt, marker, { ...call, type: FactType.STARTED });
     else {
       const value = JSON.stringify({ id, type, status: "cancelled", error: null });
-      history.add(cancelled.position, cancelled, { ...call, type: FactType.FAILED }, value);
+      history.addOutcome(cancelled.position, cancelled, { ...call, type: FactType.FAILED }, value);
     }
   }
-}
-
-/**
- * The children that others have replaced after a rollback. Only the handler's key links a replacement to the child
- * with that key, so such a task cannot be converted.
- */
-export function replacedChildren(history: History): Set<string> {
-  const children = submittedChildren(history);
-  const newestAt = [...children.values()].reduce((max, { firstAt }) => Math.max(max, firstAt), -1);
-  const [replaced, kept] = [new Set<string>(), new Set<string>()];
-  for (const { subject, position } of [...history.ofType("undone"), ...history.ofType("ended")]) {
-    const step = split(subject)[1];
-    const isCancelled = step.startsWith("cancelled:");
-    const id = isCancelled ? split(step)[1] : childIdOf(step);
-    const retryAt = history.nextOf(position, "rolled-back", "retried");
-    const { isKeyed = true, lastAt = -1 } = children.get(id ?? "") ?? {};
-    const isFallback =
-      history.marker(`handled:${subject}`) !== undefined &&
-      history.nextOf(position, "rerun") === END;
-    if (id === undefined || newestAt < retryAt || lastAt > retryAt || isFallback) continue;
-    if (isKeyed)
-      history.reject(
-        `after a rollback, another child may have replaced child ${id}, which has a key`,
-      );
-    (isCancelled ? kept : replaced).add(id);
-  }
-  for (const id of kept) replaced.delete(id);
-  return replaced;
-}
-
-function submittedChildren(
-  history: History,
-): Map<string, { isKeyed: boolean; firstAt: number; lastAt: number }> {
-  const children = new Map<string, { isKeyed: boolean; firstAt: number; lastAt: number }>();
-  const unkeyedSlots = new Set<string>();
-  const add = (id: string, isKeyed: boolean, at: number): unknown =>
-    children.set(id, { isKeyed, firstAt: children.get(id)?.firstAt ?? at, lastAt: at });
-  const changed = "after a retry, it has submitted a child with the same key and other data";
-  for (const marker of history.ofType("submitted")) {
-    const value = jsonOf<Submitted>(marker);
-    if (Array.isArray(value)) {
-      for (const [identity, id, isConfirmed] of value[1]) {
-        if (id !== "" && !isConfirmed) history.reject(changed);
-        add(id || identity, value[0][2], marker.position);
-      }
-    } else {
-      for (const { slot, id, group, variant } of value.entries) {
-        if (variant !== undefined) history.reject(changed);
-        if (group !== undefined) unkeyedSlots.add(slot);
-        if (id !== undefined) add(id, !unkeyedSlots.has(slot), marker.position);
-      }
-    }
-  }
-  return children;
 }
 
 /** The subject of each marker starts with the number of its wait. An outcome's subject has only digits. */

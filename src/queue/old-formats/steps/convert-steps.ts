@@ -1,8 +1,9 @@
 // Converts the step records of formats 3 to 8, from either SDK, to the entries of a journal. The result is the state
 // that the task's next run would have found. Anything that would take a guess is a problem instead.
 import type { Entry } from "../../../contract/workflow/journal.js";
-import { convertChildWaits, convertOpenInvocations, replacedChildren } from "./children.js";
+import { convertChildWaits, convertOpenInvocations } from "./children.js";
 import { History } from "./history.js";
+import { OldChildren } from "./old-children.js";
 import { checkPaths, convertPatches, OBSTACLES } from "./paths.js";
 import { PythonOrder } from "./python-order.js";
 import { convertTimers } from "./python-timers.js";
@@ -29,23 +30,24 @@ export interface Conversion {
   readonly problem?: string;
   /** The problem without its remedy. */
   readonly reason?: string;
-  readonly children?: {
-    /** The IDs of the children that no replay may claim or must submit again. */
-    readonly replaced: ReadonlySet<string>;
-  };
+  readonly children: Pick<OldChildren, "replaced" | "isClaimable" | "isRequired">;
 }
 
-/**
- * @param records all records of the task except its facts, in their stored order
- * @param childTypes by ID, the types of those `invokedChildIds` that exist
- */
+export interface TaskState {
+  /** By ID, the types of those `invokedChildIds` that exist. */
+  readonly childTypes?: ReadonlyMap<string, string>;
+  /** The task has finished and has no facts. A plain retry leaves no marker, so the conversion otherwise assumes one. */
+  readonly awaitsRetry?: boolean;
+}
+
+/** @param records all records of the task except its facts, in their stored order */
 export function convertSteps(
   records: readonly OldRecord[],
   taskId: string,
-  childTypes: ReadonlyMap<string, string> = new Map(),
+  { childTypes = new Map(), awaitsRetry = false }: TaskState = {},
 ): Conversion {
-  const history = new History(records);
-  let replaced = new Set<string>();
+  const history = new History(records, awaitsRetry);
+  const children = new OldChildren(history, taskId);
   try {
     const order = new PythonOrder(history);
     const names = new StepNames(history, order);
@@ -57,7 +59,7 @@ export function convertSteps(
     convertRollbacks(history, names);
     convertOpenInvocations(history, names, childTypes);
     convertChildWaits(history);
-    replaced = replacedChildren(history);
+    children.read();
     checkMarkers(history);
   } catch (error) {
     if (!(error instanceof SyntaxError || error instanceof TypeError)) throw error;
@@ -68,7 +70,7 @@ export function convertSteps(
     entries: history.entries(),
     salt: history.ofType("retried").at(-1)?.name ?? "",
     ...(reason !== undefined && { reason, problem: problemOf(history, taskId, reason) }),
-    ...(replaced.size > 0 && { children: { replaced } }),
+    children,
   };
 }
 

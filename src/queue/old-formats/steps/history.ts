@@ -1,7 +1,7 @@
 // Indexes a task's old records, and collects the facts that they stand for.
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
 import { type Entry, factOf } from "../../../contract/workflow/journal.js";
-import { type Fact, FactType } from "../../../gen/mesh/v1/workflow.js";
+import { CallKind, type Fact, FactType } from "../../../gen/mesh/v1/workflow.js";
 import { KIND, type OldRecord } from "./records.js";
 
 /** A record, numbered as the SDKs did: an event that has a wait is part of that wait. */
@@ -35,7 +35,11 @@ export class History {
   readonly #retries = new Set<number>();
   readonly #drafts: { rank: number; source: OldRecord; fields: Fields; value: string }[] = [];
 
-  constructor(records: readonly OldRecord[]) {
+  /** @param awaitsRetry no retry has followed the last record */
+  constructor(
+    records: readonly OldRecord[],
+    readonly awaitsRetry: boolean,
+  ) {
     const { EVENT, LINK, WAIT } = KIND;
     const stored = new Map(records.map((record) => [`${record.kind} ${record.name}`, record]));
     const lastIndex = records.findLastIndex(({ kind }) => kind !== EVENT && kind !== LINK);
@@ -128,10 +132,18 @@ export class History {
     this.#drafts.push({ rank, source, fields, value });
   }
 
+  /** A journal takes the child of an invocation from its start, which has no record of its own. */
+  addOutcome(rank: number, source: OldRecord, fields: Fields, value = ""): void {
+    if (fields.kind === CallKind.INVOKE)
+      this.add(rank, source, { ...fields, type: FactType.STARTED });
+    this.add(rank, source, fields, value);
+  }
+
   /** Reopens the unseen failures. During a rollback, only the mesh's own marker does that. */
   retryBefore(position: number, source: OldRecord): void {
     const rank = justBefore(position);
-    if (position < END ? this.isRollingBackAt(rank) : this.isRollingBack) return;
+    if (position < END ? this.isRollingBackAt(rank) : this.isRollingBack || this.awaitsRetry)
+      return;
     if (!this.#retries.has(rank)) this.add(rank, source, { type: FactType.RETRIED });
     this.#retries.add(rank);
   }

@@ -1,4 +1,5 @@
 // Converts the announcements of steps with undos, the phases of rollbacks, and the retries that the mesh has marked.
+import { UNDO_PREFIX } from "../../../contract/workflow/journal.js";
 import { CallKind, FactType } from "../../../gen/mesh/v1/workflow.js";
 import { END, type History, jsonOf, justBefore, type Marker, split } from "./history.js";
 import type { CallFields, StepNames } from "./step-names.js";
@@ -14,6 +15,7 @@ export function convertRollbacks(history: History, names: StepNames): void {
   for (const marker of [...history.ofType("rolled-back"), ...history.ofType("retried")]) {
     if (marker.type === "retried" && history.isRollingBackAt(marker.position)) continue;
     history.add(marker.position, marker, { type: FactType.ROLLBACK_FINISHED });
+    if (history.awaitsRetry && marker.name === history.last?.name) continue;
     history.add(marker.position, marker, { type: FactType.RETRIED });
   }
   for (const marker of history.ofType("undoable")) convertAnnouncement(history, names, marker);
@@ -69,12 +71,12 @@ function convertUndone(history: History, names: StepNames, marker: Marker): void
   if (marked.startsWith("cancelled:")) return;
   const step = names.unmarked(marked);
   const [call, result] = [names.callOf(step), history.result(step)];
-  if (result?.fence === Number(fence))
+  if (result?.fence === Number(fence) && !history.result(UNDO_PREFIX + step))
     history.add(marker.position, marker, {
       type: FactType.COMPLETED,
       kind: CallKind.UNDO,
       name: call.name,
     });
   else if (result === undefined && (fence === "0" || call.kind === CallKind.INVOKE))
-    history.add(marker.position, marker, { ...call, type: FactType.RESOLVED_NOT_DONE });
+    history.addOutcome(marker.position, marker, { ...call, type: FactType.RESOLVED_NOT_DONE });
 }

@@ -72,7 +72,7 @@ export class Tries {
       const backoff =
         fate === "repeated" ? history.marker(`backoff:${marker.subject}`, KIND.SLEEP) : undefined;
       const rank = isFinal && next === undefined ? this.#rankOf(step, marker) : marker.position;
-      history.add(
+      history.addOutcome(
         rank,
         marker,
         {
@@ -92,7 +92,7 @@ export class Tries {
     });
     if (result === undefined) return;
     const fields = { ...call, type: FactType.COMPLETED, durationMs: result.durationMs ?? 0 };
-    history.add(this.#rankOf(step, result), result, fields, result.value);
+    history.addOutcome(this.#rankOf(step, result), result, fields, result.value);
   }
 
   /** An outcome stays before the next rollback or retry, which depends on it. */

@@ -41,7 +41,11 @@ export function convertWaits(history: History, order: PythonOrder): void {
     history.reject(problem);
   for (const { row, type, atMs, rank } of outcomes) {
     const slot = type === FactType.COMPLETED ? (row.event?.name ?? "") : "";
-    history.add(rank ?? END + 1, { ...row, atMs }, { ...callOf(row), type, slot });
+    history.add(rank ?? END + 1, row.kind === KIND.EVENT ? row : { ...row, atMs }, {
+      ...callOf(row),
+      type,
+      slot,
+    });
   }
 }
 
