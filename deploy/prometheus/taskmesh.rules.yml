@@ -155,7 +155,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Tasks of queue {{ $labels.queue }} are failing permanently"
-          description: GET /dead-letters lists them with their errors. POST /dead-letters/retry retries them.
+          description: taskmesh attention groups them by cause. Resolve the stopped ones, and retry others with taskmesh dead-letters retry.
 
       - alert: TaskmeshOutboxLag
         expr: max by (job) (taskmesh_outbox_lag_seconds) > 60

@@ -7,13 +7,13 @@ import { resumeCopyCommand } from "./commands/cluster/resume-copy.js";
 import { upgradeCheckCommand } from "./commands/cluster/upgrade-check.js";
 import {
   cancelCommand,
-  retryCommand,
   logsCommand,
   resultsCommand,
   taskCommand,
   whyCommand,
   editCommands,
 } from "./commands/tasks/task.js";
+import { resolveCommand, retryCommand } from "./commands/tasks/retry.js";
 import { configCommand } from "./commands/cluster/config.js";
 import { jobSchedulersCommand } from "./commands/tasks/job-schedulers.js";
 import { deadLettersCommand } from "./commands/tasks/dead-letters.js";
@@ -107,6 +107,7 @@ export function program(): Command {
       submitCommand(),
       cancelCommand(),
       retryCommand(),
+      resolveCommand(),
       ...editCommands(),
       sendEventCommand(),
       deadLettersCommand(),

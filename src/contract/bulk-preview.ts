@@ -24,7 +24,7 @@ export const EFFECT_TEXTS = {
   "rolls-back": "will run undos first",
   "was-cancelled": "cancelled earlier, not dead",
   "repeats-undone": "rolled back, so the undone steps, such as a charge, run again",
-  "resumes-rollback": "will continue a failed rollback",
+  "resumes-rollback": "will continue a stopped rollback",
   held: "needed by a parent or a failed dependent task, and skipped unless that is deleted too",
 } as const;
 

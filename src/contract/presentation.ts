@@ -63,6 +63,11 @@ export function rollingBackSuffix(count: number): string {
   return count === 0 ? "" : ` (${count} still rolling back)`;
 }
 
+/** A task's state for display. */
+export function shownStatus({ status, stopped }: Pick<TaskJson, "status" | "stopped">): string {
+  return stopped === true ? "stopped" : status;
+}
+
 /** An attempt's outcome for display. A worker reports the end of a rollback as a suspension. */
 export function shownOutcome({ rollback, fence }: TaskJson, attempt: AttemptJson): string {
   return rollback?.state === "finished" && attempt.fence === fence

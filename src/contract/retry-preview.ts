@@ -1,54 +1,110 @@
-// What the CLI and the dashboard show before a retry.
-import type { StepPageJson } from "./resources/step.js";
+// What the CLI and the dashboard show before a retry or a resolution. This module must run in a browser.
+import type { StepJson, StepPageJson } from "./resources/step.js";
 import type { TaskJson } from "./resources/task.js";
 
-export const COMPENSATION_WARNING =
-  "This runs no undos. If one of them reversed an earlier step in a catch block, retry from that earlier step.";
-
-export const REVERSAL_WARNING =
-  "if the error asks you to reverse an effect, do that first, because the retry counts it as reversed";
+export const DISCARD_WARNING =
+  "Discarded steps run again with new idempotency keys, and no undo runs first. If one of them reversed an earlier step in a catch block, retry from that earlier step.";
 
 const REPETITION_WARNING =
   "The rollback has finished, so the task runs forward again and repeats no undo. The effect of each undone step, such as a charge, happens again.";
 
+/** The mesh allows this only for a task that no worker of this release has run. */
 const ABANDONMENT_WARNING =
-  "This abandons the failed rollback: its outstanding undos do not run, and the discarded steps run again with new idempotency keys. An effect that was not undone, such as a charge, happens twice unless you reverse it.";
+  "This abandons the stopped rollback. An effect that was not undone, such as a charge, happens twice unless you reverse it.";
+
+/** Gets a page of the task's steps with this query string. */
+type ReadPage = (query: string) => Promise<StepPageJson>;
+
+export async function* stepPages(read: ReadPage, fromStep?: string): AsyncGenerator<StepPageJson> {
+  const query = new URLSearchParams(fromStep === undefined ? {} : { fromStep });
+  for (;;) {
+    const page = await read(`?${query.toString()}`);
+    yield page;
+    if (!page.nextCursor) return;
+    query.set("cursor", page.nextCursor);
+  }
+}
 
 export interface RetryPreview {
   /** The committed steps, sleeps and waits that the retry discards. */
   readonly discarded: readonly string[];
-  /** The steps and undos that took effect before, and run again. */
+  /** The undone and the discarded steps, which run again. */
   readonly repeated: readonly string[];
   readonly warning: string | undefined;
 }
 
-/**
- * @param fromStep undefined for a plain retry
- * @param read gets a page of the task's steps with this query string
- */
+/** @param fromStep undefined for a plain retry */
 export async function previewRetry(
   { rollback }: Pick<TaskJson, "rollback">,
   fromStep: string | undefined,
-  read: (query: string) => Promise<StepPageJson>,
+  read: ReadPage,
 ): Promise<RetryPreview> {
-  const query = new URLSearchParams(fromStep === undefined ? {} : { fromStep });
   const [discarded, undone]: [string[], string[]] = [[], []];
-  for (;;) {
-    const page = await read(`?${query.toString()}`);
-    for (const step of page.steps) if (step.discarded === true) discarded.push(step.name);
+  for await (const page of stepPages(read, fromStep)) {
+    for (const step of page.steps)
+      if (step.discarded === true && !isUndo(step.name)) discarded.push(step.name);
     for (const { name, fence } of page.undone ?? [])
       if (fence > (rollback?.fence ?? Infinity)) undone.unshift(name);
-    if (page.nextCursor === null) break;
-    query.set("cursor", page.nextCursor);
   }
-  // A rollback runs only undos, so any other step precedes it.
-  const isForward = (name = "undo:"): boolean => !name.startsWith("undo:");
-  if (rollback?.state === "failed" && ![fromStep, ...discarded].some(isForward)) {
-    // An undo that has finished stays finished.
-    const repeated = discarded.filter((name) => !undone.includes(name.slice("undo:".length)));
-    return { discarded, repeated, warning: undefined };
-  }
-  const repeated = [...new Set([...undone, ...discarded.filter(isForward)])];
   const warnings = { failed: ABANDONMENT_WARNING, finished: REPETITION_WARNING, active: undefined };
+  const repeated = [...new Set([...undone, ...discarded])];
   return { discarded, repeated, warning: rollback && warnings[rollback.state] };
+}
+
+/** The subject of a resolution. It has only a name if the task stopped before recording it. */
+export type StoppedStep = Pick<StepJson, "name"> &
+  Partial<Pick<StepJson, "status" | "undo" | "idempotencyKey">>;
+
+/**
+ * Returns undefined if the task has no such step.
+ * @param name default: the step at which the task has stopped
+ */
+export async function readStoppedStep(
+  read: ReadPage,
+  name?: string,
+): Promise<StoppedStep | undefined> {
+  let found: StoppedStep | undefined;
+  for await (const { steps, stoppedAt } of stepPages(read)) {
+    name ??= stoppedAt;
+    if (name === undefined) break;
+    if (name === stoppedAt || isUndo(name)) found ??= { name };
+    for (const step of steps) {
+      // A step takes precedence over a wait of the same name.
+      if (step.name === name && step.kind === "run") return step;
+      if (step.name === name) found = step;
+    }
+  }
+  return found;
+}
+
+/** What follows from an operator's verdict. It must agree with `Journal`. */
+export function resolutionEffect(
+  { rollback }: Pick<TaskJson, "rollback">,
+  { name, status, undo }: StoppedStep,
+  isDone: boolean,
+): string {
+  if (isUndo(name))
+    return isDone
+      ? "The undo counts as finished, and the rollback continues."
+      : "The undo runs again, and the rollback continues.";
+  // Only the task's error tells whether this is a new step or a child, and what each verdict then means.
+  if (status === undefined)
+    return `The task continues as its error describes for --${isDone ? "done" : "not-done"}.`;
+  if (rollback?.state !== "failed") {
+    if (isDone) return "The task continues, and does not run the step again.";
+    return status === "failed"
+      ? "The step keeps its error. Unless the handler catches it, the task rolls back."
+      : "The task continues. If it reaches the step, that runs with a new idempotency key.";
+  }
+  if (!isDone) return "The rollback continues, and runs no undo for this step.";
+  if (undo === "function")
+    return "The rollback continues, and calls the step's undo with its result.";
+  if (undo === "none") return "The step's effect is kept, and the rollback continues.";
+  return undo === "final" || status === "completed"
+    ? "The effects of this step and all others are kept. Nothing more is undone."
+    : "The step counts as completed. It declares no undo, so the task stops once more to ask whether to keep it.";
+}
+
+function isUndo(name: string): boolean {
+  return name.startsWith("undo:");
 }

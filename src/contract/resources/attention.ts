@@ -22,13 +22,12 @@ import {
 export const PROBLEM_KINDS = [
   "no-worker",
   "growing-backlog",
-  "failed-undo",
+  "stopped",
   "dead-letter-limit",
   "new-errors",
   "failing-queue",
   "failing-schedule",
   "stuck-flow",
-  "unsafe-replay",
   "overdue-backup",
 ] as const;
 export type ProblemKind = (typeof PROBLEM_KINDS)[number];

@@ -1,7 +1,6 @@
 // The public fields of a task's steps.
 import {
   type ListTaskStepsResponse,
-  type ReplayNotice,
   type Step,
   type StepFailure,
   StepKind,
@@ -51,7 +50,7 @@ const undoName = {
   [Reversal.UNRECOGNIZED]: "unknown",
 } as const;
 
-export const STEP = table<Step, "reversal">()({
+export const STEP = table<Step, "reversal" | "unused">()({
   name: text.example("charge"),
   kind: enumeration(kindName, ["run", "sleep", "event"]),
   status: enumeration(statusName, [
@@ -81,7 +80,6 @@ export const STEP = table<Step, "reversal">()({
   idempotencyKey: text
     .describe("Set if a try has recorded the key that it was given.")
     .optional(""),
-  unused: flag.describe("Set if a replay passed it without asking for it.").optional(false),
   discarded: flag
     .describe("With `fromStep`: whether a retry from that step would discard it.")
     .optional(),
@@ -95,29 +93,15 @@ export const STEP_FAILURE = table<StepFailure>()({
   finishedAt: time.from((failure) => failure.finishedAtMs),
 });
 
-const NOTICE = table<ReplayNotice>()({
-  kind: text
-    .describe(
-      "`child-changed`, `step-rerun`, `shared-name`, `path-changed`, `kept-result`, " +
-        "`undone-result`, `unstopped-child` or `unconfirmed-step`.",
-    )
-    .example("step-rerun"),
-  name: text.describe("The child's type or the step's name.").example("charge"),
-  message: text.describe("What happened, and the remedy."),
-});
-
 const UNDONE = table<UndoneStep>()({
   name: text.example("charge"),
   fence: count.example(43),
   at: time.from((step) => step.atMs),
 });
 
-export const STEP_PAGE = table<ListTaskStepsResponse, "unopened" | "suspendedFence">()({
+export const STEP_PAGE = table<ListTaskStepsResponse, "unopened" | "suspendedFence" | "notices">()({
   steps: list(STEP),
   failures: list(STEP_FAILURE).describe("The failed tries of steps.").optional(),
-  notices: list(NOTICE)
-    .describe("Signs that a replay may have repeated or skipped work. Every page has the first 20.")
-    .optional(),
   undone: list(UNDONE)
     .describe("The steps that rollbacks have undone, even if a retry has discarded them since.")
     .optional(),

@@ -175,11 +175,19 @@ const payloadHidden = literal(true)
   .via<boolean>(() => true)
   .optional(false);
 
+const STOPPED = literal(true)
+  .describe(
+    "Set if the task is dead because its workflow cannot safely continue. `error` has the remedy.",
+  )
+  .via<boolean>(() => true)
+  .optional(false);
+
 const timeOrNull = time.nullable().example(time.sample);
 
 const SUSPENSION = table<TaskSuspension, "blockingChildren">()({
   sleeps: texts,
   events: texts,
+  retries: texts.describe("The steps that wait for their next try.").optional(),
   children: flag,
   descendants: flag.optional(false),
   wakeAt: time.nullable().from((suspension) => suspension.wakeAtMs),
@@ -312,12 +320,7 @@ export const TASK = table<Task, "unopened" | "hasUndos">()({
   rollback: ROLLBACK.describe(
     "Set once a failure or cancellation has started the undos of its steps.",
   ).optional(),
-  stopped: literal(true)
-    .describe(
-      "Set if the task is dead because its workflow cannot safely continue. `error` has the remedy.",
-    )
-    .via<boolean>(() => true)
-    .optional(false),
+  stopped: STOPPED,
   revision: count
     .describe("For `ifRevision`. Set if a pending or scheduled task is read by its ID.")
     .optional(),
@@ -335,6 +338,7 @@ export const TREE_TASK = table<Task, keyof Task>()({
   queue: text.example("default"),
   status: STATUS.example("completed"),
   waitingFor: WAITING_FOR,
+  stopped: STOPPED,
   job: table<Job, "exhausted" | "data">()(JOB_IDENTITY).optional(),
   error: ERROR.nullable().example(null),
   parent: textOrNull,

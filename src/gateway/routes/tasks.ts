@@ -417,19 +417,16 @@ export const taskSection = {
     },
     retryTask: {
       summary: "Retry a dead or cancelled task, or resolve a stopped one",
-      description: "Resets the attempt count to 0. The task waits for its dependencies again.",
+      description:
+        "Resets the attempt count to 0. The task waits for its dependencies again. To resolve a step, send " +
+        '`{"resolution": {"step": "charge", "done": true, "value": {"id": "ch_17"}}}`.',
       response: ({ task }) => task,
       errors: ["not_found", "not_retryable"],
       query: retryQuery,
       body: {
         schema: retryBody,
         optional: true,
-        examples: {
-          "A plain retry": {},
-          "The step took effect": {
-            resolution: { step: "charge", done: true, value: { chargeId: "ch_17" } },
-          },
-        },
+        examples: { "A plain retry": {} },
       },
       handle: async ({ rpc, params, request, reply }) => {
         const query = validated(retryQuery, request.query);

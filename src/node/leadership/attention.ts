@@ -20,9 +20,9 @@ import {
   DAY_MS,
   deadTaskProblems,
   evictionProblems,
-  replayProblems,
   scheduleProblems,
 } from "../../queue/leader/attention/problems.js";
+import { StoppedTasks } from "../../queue/leader/attention/stopped-tasks.js";
 import { UnservedTasks, workerWaitMsOf } from "../../queue/leader/attention/unserved-tasks.js";
 
 /** A result is reused for this multiple of the time that it took to read, within these limits. */
@@ -56,6 +56,7 @@ export class Attention {
   readonly #parts: AttentionParts;
   readonly #leader: QueueLeader;
   readonly #unserved: UnservedTasks;
+  readonly #stopped: StoppedTasks;
   readonly #scanLines = shared(() => this.#unserved.scan());
   readonly #sharedReport = shared(() => this.#report());
 
@@ -63,6 +64,7 @@ export class Attention {
     this.#parts = parts;
     this.#leader = leader;
     this.#unserved = new UnservedTasks({ ...parts, roster: leader.roster });
+    this.#stopped = new StoppedTasks(parts.reader, parts.keyring);
   }
 
   /** @throws QueueError "redis_unavailable" */
@@ -101,13 +103,13 @@ export class Attention {
   async #report(): Promise<GetAttentionResponse> {
     const { machine, reader, keyring, depths, statistics, now } = this.#parts;
     const nowMs = Math.floor(now());
-    const [lines, { queues }, recent, deadTasks, replays] = await Promise.all([
+    const [lines, { queues }, recent, deadTasks] = await Promise.all([
       this.#scanLines(),
       depths.read(),
       statistics(recentRatesRequest(nowMs)),
       deadTaskProblems(reader, keyring, nowMs),
-      replayProblems(reader, nowMs),
     ]);
+    const stopped = await this.#stopped.problems(deadTasks);
     const { stepMs, currentMs = stepMs } = recent;
     const rates = recentRatesOf(recent);
     const seriesByQueue = new Map(recent.queues.map((series) => [series.name, series]));
@@ -130,7 +132,7 @@ export class Attention {
       ...assessed.flatMap((one) => one.problems),
       ...deadTasks.problems,
       ...evictionProblems(this.#leader.deadLetterEviction, nowMs),
-      ...replays,
+      ...stopped,
       ...scheduleProblems(machine, nowMs),
       ...backupProblems(this.#parts.registry.watch.records(), Date.now()),
     ];

@@ -21,17 +21,12 @@ import type { NodeContext } from "../context/node-context.js";
 import { readCurrent } from "../reads/catch-up.js";
 import { unlessUnavailable } from "../../queue/redis/api-errors.js";
 import { explainAttempts } from "../../queue/why/attempts.js";
-import {
-  deferToParent,
-  explainDeath,
-  type FinalErrors,
-  rollbackReasons,
-} from "../../queue/why/failures.js";
+import { deferToParent, explainDeath, rollbackReasons } from "../../queue/why/failures.js";
 import {
   type RolledBackParent,
   rolledBackParents,
 } from "../../queue/redis/steps/rolled-back-parents.js";
-import { readFinalErrors } from "../../queue/redis/steps/step-listing.js";
+import type { StoredJournal } from "../../queue/redis/steps/journal-reader.js";
 
 /** How long to wait for Redis to catch up before reporting it as behind. */
 const CATCH_UP_TIMEOUT_MS = 500;
@@ -84,13 +79,11 @@ export class TaskExplainer {
     const { status, queue, type, externalId } = task;
     const ownerProblems =
       status === TaskStatus.RUNNING ? workerWaitReasons(task.workerId, task.type, leader) : [];
-    const errors =
-      status === TaskStatus.DEAD
-        ? await unlessUnavailable(readFinalErrors(redis.reader, id))
-        : undefined;
+    const stored =
+      status === TaskStatus.DEAD ? await unlessUnavailable(redis.reader.getJournal(id)) : undefined;
     const reasons = isWaiting
       ? leader.waitReasons.of(task, context)
-      : [...stateReasons(task, attempts, finishingEntry, errors), ...ownerProblems];
+      : [...stateReasons(task, attempts, finishingEntry, stored), ...ownerProblems];
     const ownReasons = [...reasons, ...rollbackReasons(task)];
     const parent = await unlessUnavailable(this.#rolledBackParent(task));
     return {
@@ -183,7 +176,7 @@ export function stateReasons(
   task: Task,
   attempts: readonly AttemptWhy[],
   finishingEntry: FinishingEntry,
-  errors?: FinalErrors,
+  stored?: StoredJournal,
 ): Reason[] {
   const { status, workerId, finishedAtMs: atMs, error } = task;
   const finish = { atMs, ...finishingEntry };
@@ -196,7 +189,7 @@ export function stateReasons(
     case TaskStatus.COMPLETED:
       return [reason("completed", `attempt ${task.attempts} completed on ${workerId}`, finish)];
     case TaskStatus.DEAD:
-      return explainDeath(task, finish, errors);
+      return explainDeath(task, finish, stored);
     case TaskStatus.CANCELLED:
       return error?.name === "DependencyFailed"
         ? [reason("dependency_failed", error.message, finish)]

@@ -155,15 +155,6 @@ export class TaskReader extends TaskSearch {
     return readOldSteps(this, id, cursor);
   }
 
-  /** The time of each task's latest replay notice, newest first. A task may no longer exist. */
-  async getNoticeTimes(fromMs: number, limit: number): Promise<Map<string, number>> {
-    const range = ["+inf", fromMs, "WITHSCORES", "LIMIT", 0, limit];
-    const reply = await readOne<string[]>(this, "ZREVRANGEBYSCORE", this.keys.noticed, ...range);
-    const times = new Map<string, number>();
-    for (let at = 0; at < reply.length; at += 2) times.set(reply[at] ?? "", Number(reply[at + 1]));
-    return times;
-  }
-
   /**
    * Returns one page of matching tasks.
    * @throws InvalidCursor

@@ -290,5 +290,3 @@ function lossDelayMs(
   if (losses < 2) return 0;
   return Math.min(delayMs * 2 ** Math.min(losses - 2, MAX_DOUBLINGS), maxDelayMs);
 }
-
-export { DIVERGED_ERROR };

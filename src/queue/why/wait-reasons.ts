@@ -1,7 +1,6 @@
 // Explains why a task is not running, from the state that the leader schedules by. The cost does not depend on
 // the size of the backlog.
 import { REDIS_FULL } from "../../contract/worker-protocol.js";
-import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import type { Reason } from "../../gen/mesh/v1/task_why.js";
 import { AttemptOutcome, type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { BalancerPolicy } from "../balancing/policy.js";
@@ -9,7 +8,6 @@ import type { QueueGates } from "../controls/queue-gates.js";
 import { MAX_RATE_LIMITED_KEYS } from "../state/key-rates.js";
 import { nodeReasons, type NodeAvailability } from "./node-reasons.js";
 import { listText, reason, timeText } from "./reason.js";
-import { MARKER } from "../state/step-markers.js";
 
 type SharePolicy = Pick<BalancerPolicy, "shareOf">;
 
@@ -180,39 +178,37 @@ function aheadReasons(queue: string, ahead: number | undefined): Reason[] {
   return [reason("tasks_ahead", message, { count: ahead })];
 }
 
-/** The sleep between two tries of a step. */
-const STEP_BACKOFF = new RegExp(`^${RESERVED_STEP_PREFIX}backoff:\\d+:(.+)$`);
-
 /** One reason per kind of open wait; none once the task is due. */
 function suspensionReasons(
   suspension: NonNullable<Task["suspension"]>,
   counts: Task["children"],
   nowMs: number,
 ): Reason[] {
-  const { sleeps, events, children, descendants, blockingChildren, wakeAtMs: atMs } = suspension;
+  const {
+    sleeps,
+    events,
+    retries,
+    children,
+    descendants,
+    blockingChildren,
+    wakeAtMs: atMs,
+  } = suspension;
   if (atMs !== undefined && atMs <= nowMs) return [];
   // With parallel waits, this is the earliest of their timers.
   const resumeText = atMs === undefined ? "" : ` and resumes by ${timeText(atMs)}`;
   const quoted = (names: readonly string[]): string =>
     listText(names, (name) => JSON.stringify(name));
   const reasons: Reason[] = [];
-  if (events.some((name) => name.startsWith(MARKER.late))) {
-    const message = `it is waiting for the outcome of an interrupted step${resumeText}`;
-    reasons.push(reason("waiting_for_event", message, { atMs }));
-  } else if (events.length > 0) {
+  if (events.length > 0) {
     const message = `it is waiting for the event${events.length === 1 ? "" : "s"} ${quoted(events)}${resumeText}`;
     reasons.push(reason("waiting_for_event", message, { atMs }));
   }
-  const retried = sleeps.flatMap((name) => STEP_BACKOFF.exec(name)?.[1] ?? []);
-  if (retried.length > 0) {
-    const message = `it is waiting to retry the step${retried.length === 1 ? "" : "s"} ${quoted(retried)}${resumeText}`;
+  if (retries.length > 0) {
+    const message = `it is waiting to retry the step${retries.length === 1 ? "" : "s"} ${quoted(retries)}${resumeText}`;
     reasons.push(reason("sleeping", message, { atMs }));
   }
-  const ownSleeps = sleeps.filter((name) => !STEP_BACKOFF.test(name));
-  if (ownSleeps.length > 0) {
-    reasons.push(
-      reason("sleeping", `it is sleeping in ${quoted(ownSleeps)}${resumeText}`, { atMs }),
-    );
+  if (sleeps.length > 0) {
+    reasons.push(reason("sleeping", `it is sleeping in ${quoted(sleeps)}${resumeText}`, { atMs }));
   }
   if (children && counts !== undefined) {
     const { total, completed, dead, cancelled } = counts;

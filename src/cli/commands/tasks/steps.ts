@@ -1,6 +1,7 @@
 // `taskmesh steps` and `taskmesh send-event`: inspect and wake a multi-step task.
 import type { Command } from "commander";
 import type { StepFailureJson, StepJson, StepPageJson } from "../../../contract/resources/step.js";
+import { readStoppedStep, stepPages, type StoppedStep } from "../../../contract/retry-preview.js";
 import { objectsOf, queryStringOf, textOf } from "../../../tooling/gateway-client.js";
 import { callGateway, clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import {
@@ -9,7 +10,6 @@ import {
   print,
   printJson,
   printNextCursor,
-  paint,
   paintStatus,
 } from "../../terminal/output.js";
 import { type Column, relativeTime, table } from "../../terminal/table.js";
@@ -19,11 +19,12 @@ import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
 const MAX_VALUE_CHARS = 60;
 const MAX_ERROR_CHARS = 200;
 const RECENT_FAILURES = 10;
-const REMEDY_CODES = ["error_handled", "rolling_back", "rolled_back", "parent_rolled_back"];
+const REMEDY_CODES = ["stopped", "rolling_back", "rolled_back", "parent_rolled_back"];
 const COLUMNS: readonly (string | Column)[] = [
   { title: "NAME", minWidth: 10 },
   "KIND",
   "STATUS",
+  { title: "UNDO", isOptional: true },
   { title: "STARTED", narrow: { title: "AGE", cell: relativeTime } },
   { title: "VALUE", minWidth: 10 },
 ];
@@ -36,8 +37,8 @@ export function stepsCommand(): Command {
 }
 
 async function showSteps(id: string, options: ClientOptions & { cursor?: string }): Promise<void> {
-  const path = `/tasks/${encodeURIComponent(id)}/steps${queryStringOf({ cursor: options.cursor })}`;
-  const page = await callGateway<StepPageJson>(gatewayOf(options), path);
+  const read = stepReader(id, options);
+  const page = await read(queryStringOf({ cursor: options.cursor }));
   if (options.json === true) {
     printJson(page);
     return;
@@ -45,33 +46,53 @@ async function showSteps(id: string, options: ClientOptions & { cursor?: string 
   const rows = objectsOf(page.steps).map((step) => [
     textOf(step.name),
     textOf(step.kind),
-    paintStatus(textOf(step.status)) + (step.unused === true ? " (unused)" : ""),
+    paintStatus(textOf(step.status)),
+    textOf(step.undo),
     textOf(step.startedAt),
     truncate(valueText(step), MAX_VALUE_CHARS),
   ]);
   const failures = objectsOf(page.failures ?? []);
   if (rows.length > 0) printLines(table(COLUMNS, rows));
   else if (failures.length === 0) print("no steps");
-  printFailures(failures);
-  printNotices(page.notices);
+  printLines(failureTable(failures));
   await showRemedy(id, options);
+  if (page.stoppedAt !== undefined) printLines(stopLinesOf(await readStoppedStep(read)));
   printNextCursor(textOf(page.nextCursor));
 }
 
-export async function showStepProblems(id: string, options: ClientOptions): Promise<void> {
+export function stepReader(
+  id: string,
+  options: ClientOptions,
+): (query: string) => Promise<StepPageJson> {
+  return (query) =>
+    callGateway(gatewayOf(options), `/tasks/${encodeURIComponent(id)}/steps${query}`);
+}
+
+/** The step at which a task has stopped, and its last failed tries. */
+export async function readStepProblems(
+  id: string,
+  options: ClientOptions,
+): Promise<Record<"stopLines" | "failureLines", string[]>> {
+  // A task can be shown while its steps cannot, such as during a Redis outage.
+  const read = (query: string): Promise<StepPageJson> =>
+    stepReader(id, options)(query).catch(() => ({ steps: [], nextCursor: null }));
   let failures: StepFailureJson[] = [];
-  let notices: StepPageJson["notices"];
-  let cursor: string | undefined;
-  do {
-    const path = `/tasks/${encodeURIComponent(id)}/steps${queryStringOf({ cursor })}`;
-    // A task can be shown while its steps cannot, such as during a Redis outage.
-    const page = await callGateway<StepPageJson>(gatewayOf(options), path).catch(() => undefined);
-    failures = [...failures, ...objectsOf(page?.failures ?? [])].slice(-RECENT_FAILURES);
-    notices ??= page?.notices;
-    cursor = page?.nextCursor ?? undefined;
-  } while (cursor !== undefined);
-  printFailures(failures);
-  printNotices(notices);
+  let isStopped = false;
+  for await (const page of stepPages(read)) {
+    failures = [...failures, ...objectsOf(page.failures ?? [])].slice(-RECENT_FAILURES);
+    isStopped ||= page.stoppedAt !== undefined;
+  }
+  const step = isStopped ? await readStoppedStep(read) : undefined;
+  return { stopLines: stopLinesOf(step), failureLines: failureTable(failures) };
+}
+
+function stopLinesOf(step: StoppedStep | undefined): string[] {
+  if (step === undefined) return [];
+  const key = textOf(step.idempotencyKey);
+  return [
+    `  stopped at: ${textOf(step.name)}`,
+    ...(key === "" ? [] : [`  idempotency key: ${key}`]),
+  ];
 }
 
 /** Prints the failed steps of a dead task with the command that retries them, and the state of its rollback. */
@@ -86,31 +107,20 @@ export async function showRemedy(id: string, options: ClientOptions): Promise<vo
   if (lines.length > 0) printLines(["", ...lines]);
 }
 
-/** These follow all reasons, because one of them may rule the command out. */
 export function commandLines(reasons: readonly ReasonJson[]): string[] {
-  const condition = reasons.some(({ code }) => code === "error_handled")
-    ? "if no catch block reversed a step, "
-    : "";
   return reasons.flatMap(({ command }) =>
-    command === undefined ? [] : `  ${condition}fix the cause, then run: ${textOf(command)}`,
+    command === undefined ? [] : `  fix the cause, then run: ${textOf(command)}`,
   );
 }
 
-function printNotices(notices: StepPageJson["notices"]): void {
-  const lines = objectsOf(notices ?? []).map(
-    ({ message }) => `${paint("yellow", "notice")}: ${textOf(message)}`,
-  );
-  if (lines.length > 0) printLines(["", ...lines]);
-}
-
-function printFailures(failures: readonly StepFailureJson[]): void {
-  if (failures.length === 0) return;
+function failureTable(failures: readonly StepFailureJson[]): string[] {
+  if (failures.length === 0) return [];
   const rows = failures.map(({ name, attempt, error }) => [
     textOf(name),
     textOf(attempt),
     truncate(textOf(error), MAX_ERROR_CHARS),
   ]);
-  printLines(["", ...table(["FAILED STEP", "ATTEMPT", { title: "ERROR", minWidth: 10 }], rows)]);
+  return ["", ...table(["FAILED STEP", "ATTEMPT", { title: "ERROR", minWidth: 10 }], rows)];
 }
 
 function valueText(step: StepJson): string {

@@ -4,6 +4,7 @@ import { errorLines, errorSummary } from "../../../contract/error-text.js";
 import { bullmqOptionsOf } from "../../../contract/jobs.js";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
+import { STOPPED_ERROR } from "../../../contract/workflow/journal.js";
 import { objectOf, objectsOf, textOf } from "../../../tooling/gateway-client.js";
 import { truncate, formatPairs, paintStatus } from "../../terminal/output.js";
 import { type Column, table, relativeTime, timeOfDay } from "../../terminal/table.js";
@@ -12,7 +13,7 @@ import { shownOutcome } from "../../../contract/presentation.js";
 const MAX_CELL_LENGTH = 40;
 
 /** Fields that are not listed with the others. The error comes first, and the history gets a table. */
-const OMITTED_FIELDS = ["error", "job", "history"];
+const OMITTED_FIELDS = ["error", "job", "history", "stopped"];
 
 const TASK_COLUMNS: readonly (string | Column)[] = [
   "ID",
@@ -40,7 +41,7 @@ export function taskTable(tasks: readonly TaskJson[]): string[] {
     truncate(nameOf(task), MAX_CELL_LENGTH),
     task.rollback?.state === "active"
       ? `${paintStatus(textOf(task.status))} (rollback)`
-      : statusOf(task),
+      : statusText(task),
     truncate(textOf(task.queue), MAX_CELL_LENGTH),
     task.job?.framework === "bullmq" ? "" : textOf(task.priority),
     `${textOf(task.attempts)}/${textOf(task.maxAttempts)}`,
@@ -74,8 +75,22 @@ export function nameOf({ job, type }: Pick<TreeTask, "job" | "type">): string {
   return textOf(job?.name) || textOf(type);
 }
 
-function statusOf({ status, waitingFor }: Pick<TreeTask, "status" | "waitingFor">): string {
-  return paintStatus(textOf(status)) + (waitingFor === undefined ? "" : ` (${textOf(waitingFor)})`);
+export function statusText({
+  status,
+  waitingFor,
+  stopped,
+}: Pick<TreeTask, "status" | "waitingFor"> & { readonly stopped?: boolean }): string {
+  const detail = stopped === true ? "stopped" : waitingFor;
+  return paintStatus(textOf(status)) + (detail === undefined ? "" : ` (${textOf(detail)})`);
+}
+
+/** The state in which a command has left a task. */
+export function statusLine({ id, status, rollback }: TaskJson): string {
+  const text =
+    rollback?.state === "active"
+      ? `rolling back, and becomes ${paintStatus(textOf(rollback.status))} once its undos have run`
+      : paintStatus(textOf(status));
+  return `${textOf(id)} is ${text}`;
 }
 
 export function treeLines({ tasks }: TaskTreeJson): string[] {
@@ -88,7 +103,7 @@ export function treeLines({ tasks }: TaskTreeJson): string[] {
     const cells = [
       textOf(task.id),
       `${indents[depth]}${branch}${nameOf(task)}`,
-      statusOf(task),
+      statusText(task),
       job ? `${textOf(task.queue)} #${textOf(job.id)}` : textOf(task.queue),
       error && truncate(textOf(errorSummary(error)).replaceAll("\n", " "), 2 * MAX_CELL_LENGTH),
       omitted > 0 && `(${omitted} more: taskmesh tasks --parent ${textOf(task.id)})`,
@@ -97,8 +112,8 @@ export function treeLines({ tasks }: TaskTreeJson): string[] {
   });
 }
 
-/** Formats every known field of one task. */
-export function taskDetails(task: TaskJson): string[] {
+/** Formats every known field of one task. @param stopLines follow its error */
+export function taskDetails(task: TaskJson, stopLines: readonly string[] = []): string[] {
   const { job } = task;
   const options = job && bullmqOptionsOf(task);
   const shown = job
@@ -116,18 +131,21 @@ export function taskDetails(task: TaskJson): string[] {
   );
   const { debounce, retention } = task;
   const formatted: Readonly<Record<string, string | undefined>> = {
-    status: paintStatus(textOf(task.status)),
+    status: statusText({ status: task.status, stopped: task.stopped === true }),
     debounce: debounce && `${textOf(debounce.key)} (${debounceText(debounce)})`,
     retention: retention && retentionText(retention),
     rollback: textOf(task.rollback?.state),
     progressData: textOf(task.progressData),
   };
   const rows = fields.map(([name, value]) => [name, formatted[name] ?? valueText(value)] as const);
-  return [...failureLines(task), ...formatPairs(rows), ...historyLines(task)];
+  return [...failureLines(task, stopLines), ...formatPairs(rows), ...historyLines(task)];
 }
 
-function failureLines(task: TaskJson): string[] {
-  return task.error ? [...errorLines(task.error).map(textOf), ...stackLines(task), ""] : [];
+function failureLines(task: TaskJson, stopLines: readonly string[]): string[] {
+  if (!task.error) return [];
+  // The stack of a stop is the SDK's own.
+  const stack = task.error.name === STOPPED_ERROR ? [] : stackLines(task);
+  return [...errorLines(task.error).map(textOf), ...stopLines, ...stack, ""];
 }
 
 function historyLines(task: TaskJson): string[] {

@@ -7,11 +7,7 @@ import type {
   TaskResultsJson,
 } from "../../../contract/resources/task.js";
 import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
-import {
-  COMPENSATION_WARNING,
-  previewRetry,
-  type RetryPreview,
-} from "../../../contract/retry-preview.js";
+import { STOPPED_ERROR } from "../../../contract/workflow/journal.js";
 import { queryStringOf, textOf, objectsOf } from "../../../tooling/gateway-client.js";
 import {
   clientCommand,
@@ -21,15 +17,16 @@ import {
   printRetained,
 } from "../../context.js";
 import {
+  printJson,
   printLines,
   printOutput,
   paintStatus,
   paint,
   printNextCursor,
 } from "../../terminal/output.js";
-import { commandLines, showRemedy, showStepProblems } from "./steps.js";
+import { commandLines, readStepProblems, showRemedy } from "./steps.js";
 import { callTask, ID_HELP } from "./task-call.js";
-import { taskDetails, treeLines } from "./task-view.js";
+import { statusLine, statusText, taskDetails, treeLines } from "./task-view.js";
 import { usageError } from "../../../tooling/exit.js";
 import { parseData, parsePriority } from "./submit.js";
 
@@ -65,9 +62,14 @@ async function showTask(id: string, options: TaskOptions): Promise<void> {
     consistency: options.linearizable === true ? "linearizable" : undefined,
   });
   const task = await callTask<TaskJson>(options, id, search, { waitMs: options.wait ?? 0 });
-  printOutput(options, task, () => taskDetails(task));
-  if (options.json === true) return;
-  await showStepProblems(task.id, options);
+  if (options.json === true) {
+    printJson(task);
+    return;
+  }
+  const { stopLines, failureLines } = await readStepProblems(task.id, options);
+  printLines([...taskDetails(task, stopLines), ...failureLines]);
+  // The error of a stop has its remedy.
+  if (task.error?.name === STOPPED_ERROR && task.stopped === true) return;
   if (task.status === "dead" || task.rollback !== undefined) await showRemedy(task.id, options);
 }
 
@@ -82,85 +84,9 @@ export function cancelCommand(): Command {
     .option("--descendants", "also cancel its unfinished descendants")
     .action(async (id: string, options: ClientOptions & { readonly descendants?: true }) => {
       const query = options.descendants ? "?descendants=true" : "";
-      printStatus(options, await callTask(options, id, query, { method: "DELETE" }));
+      const task = await callTask<TaskJson>(options, id, query, { method: "DELETE" });
+      printOutput(options, task, () => [statusLine(task)]);
     });
-}
-
-// `taskmesh retry`: runs one task again; `taskmesh dead-letters retry` runs many.
-
-interface RetryOptions extends ClientOptions {
-  readonly dependents?: true;
-  readonly failed?: true;
-  readonly fromStep?: string;
-  readonly dryRun?: true;
-}
-
-export function retryCommand(): Command {
-  return clientCommand("retry", "retry a dead or cancelled task, resetting its attempt count")
-    .argument("<id>", ID_HELP)
-    .option("--dependents", "also retry the dependents and descendants that were cancelled with it")
-    .addOption(
-      new Option("--failed", "run only its failed steps and dead children again").conflicts(
-        "fromStep",
-      ),
-    )
-    .option("--from-step <name>", "discard this step and all later ones, and list them")
-    .option("--dry-run", "with --from-step: only list the steps that it would discard")
-    .action((id: string, options: RetryOptions) =>
-      (options.dryRun ? printPreview : retry)(id, options),
-    );
-}
-
-async function retry(id: string, options: RetryOptions): Promise<void> {
-  const { dependents, failed, fromStep } = options;
-  // If the preview fails, the retry reports the cause.
-  const preview =
-    fromStep === undefined || options.json === true
-      ? undefined
-      : await readPreview(id, fromStep, options).catch(() => undefined);
-  const path = `/retry${queryStringOf({ dependents: dependents && "true", failed: failed && "true", fromStep })}`;
-  const task = await callTask<TaskJson>(options, id, path, { method: "POST" });
-  printStatus(options, task);
-  if (preview !== undefined) printLines(discardLines("discarded", preview));
-}
-
-async function printPreview(id: string, options: RetryOptions): Promise<void> {
-  if (options.fromStep === undefined) throw usageError("--dry-run requires --from-step");
-  const preview = await readPreview(id, options.fromStep, options);
-  printOutput(options, preview, () => discardLines("would discard", preview));
-}
-
-async function readPreview(
-  id: string,
-  fromStep: string,
-  options: ClientOptions,
-): Promise<RetryPreview> {
-  const task = await callTask<TaskJson>(options, id, "");
-  return previewRetry(task, fromStep, (query) => callTask(options, id, `/steps${query}`));
-}
-
-function discardLines(verb: string, { discarded, repeated, warning }: RetryPreview): string[] {
-  const undone = repeated.filter((name) => !discarded.includes(name));
-  const warnings = [
-    ...(warning === undefined ? [] : [paint("yellow", warning)]),
-    ...undone.map((name) => `the undone step ${textOf(name)} runs again`),
-  ];
-  if (discarded.length === 0) return [`${verb} no committed steps`, ...warnings];
-  return [
-    `${verb} these committed steps:`,
-    ...discarded.map((name) => `  ${textOf(name)}`),
-    COMPENSATION_WARNING,
-    ...warnings,
-  ];
-}
-
-function printStatus(options: ClientOptions, task: TaskJson): void {
-  const { id, status, rollback } = task;
-  const text =
-    rollback?.state === "active"
-      ? `rolling back, and becomes ${paintStatus(textOf(rollback.status))} once its undos have run`
-      : paintStatus(textOf(status));
-  printOutput(options, task, () => [`${textOf(id)} is ${text}`]);
 }
 
 interface ResultsOptions extends PageOptions {
@@ -230,19 +156,25 @@ export function whyCommand(): Command {
 
 async function why(id: string, options: ClientOptions): Promise<void> {
   const response = await callTask<WhyJson>(options, id, "/why");
-  printOutput(options, response, () => whyLines(response));
-  if (options.json === true) return;
-  await showStepProblems(response.id, options);
+  if (options.json === true) {
+    printJson(response);
+    return;
+  }
+  const { stopLines, failureLines } = await readStepProblems(response.id, options);
+  printLines([...whyLines(response, stopLines), ...failureLines]);
   printRetained(response);
 }
 
-function whyLines(response: WhyJson): string[] {
-  const { type, externalId } = response;
+function whyLines(response: WhyJson, stopLines: readonly string[]): string[] {
+  const { status, type, externalId } = response;
+  const reasons = objectsOf(response.reasons);
+  const stopped = reasons.some(({ code }) => code === "stopped");
   const job = externalId === undefined ? "" : ` (${textOf(type)} ${textOf(externalId)})`;
   return [
-    `${textOf(response.id)}${job} is ${paintStatus(textOf(response.status))}`,
-    ...objectsOf(response.reasons).map((one) => reasonLine(one)),
-    ...commandLines(objectsOf(response.reasons)),
+    `${textOf(response.id)}${job} is ${statusText({ status, stopped })}`,
+    ...reasons.map((one) => reasonLine(one)),
+    ...stopLines,
+    ...commandLines(reasons),
     ...objectsOf(response.attempts).flatMap(attemptLines),
   ];
 }

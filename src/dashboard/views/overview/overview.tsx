@@ -103,7 +103,7 @@ function Problems({ attention, failure, snapshot: { frame, nowMs, isPast } }: Pr
           <p>
             <StateMark state="done">Nothing right now.</StateMark>{" "}
             <span class="aside">
-              Missing workers, growing backlogs, new errors, failing schedules and stuck flows
+              Missing workers, growing backlogs, stopped tasks, new errors and failing schedules
               appear here.
             </span>
           </p>
@@ -137,12 +137,11 @@ function MachineLoss() {
 const LABELS: Readonly<Record<ProblemKind, { title: string; state: string }>> = {
   "no-worker": { title: "No worker", state: "dead" },
   "growing-backlog": { title: "Growing backlog", state: "waiting" },
-  "failed-undo": { title: "Failed undo", state: "dead" },
+  stopped: { title: "Stopped task", state: "dead" },
   "new-errors": { title: "New error", state: "failed" },
   "failing-queue": { title: "Failing queue", state: "failed" },
   "failing-schedule": { title: "Failing schedule", state: "failed" },
   "stuck-flow": { title: "Stuck flow", state: "waiting" },
-  "unsafe-replay": { title: "Check effects", state: "waiting" },
   "dead-letter-limit": { title: "Dead letters at their limit", state: "failed" },
   "overdue-backup": { title: "Overdue backup", state: "failed" },
 };

@@ -1,6 +1,7 @@
 // Shows a task's dependencies and its flow as trees.
 import { useSignal } from "@preact/signals";
 import { errorSummary } from "../../../contract/error-text.js";
+import { shownStatus } from "../../../contract/presentation.js";
 import type { TaskJson, TaskTreeJson } from "../../../contract/resources/task.js";
 import { Copyable } from "../../components/copyable.js";
 import { StateMark } from "../../components/state-mark.js";
@@ -75,7 +76,7 @@ function Dependency({ id, level }: { readonly id: string; readonly level: number
   }
   return (
     <li>
-      <StateMark state={task.status} /> <TaskLink task={task} />
+      <StateMark state={shownStatus(task)} /> <TaskLink task={task} />
       {task.after.length === 0 ? null : <Branch ids={task.after} level={level + 1} />}
     </li>
   );
@@ -95,7 +96,7 @@ export function Flow({ id }: { readonly id: string }) {
             aria-current={task.id === id}
             style={{ marginLeft: `min(${depth * 1.25}rem, 50%)` }}
           >
-            <StateMark state={task.status} /> <TaskLink task={task} />{" "}
+            <StateMark state={shownStatus(task)} /> <TaskLink task={task} />{" "}
             <span class="aside">
               in {task.queue}
               {task.waitingFor && `, waiting for ${task.waitingFor}`}

@@ -1,7 +1,8 @@
 // Retries one task. If that repeats steps which have taken effect, or retries other tasks, it lists them and asks first.
 import { type Preview, relativesOf, summaryLines } from "../../../contract/bulk-preview.js";
+import type { StepPageJson } from "../../../contract/resources/step.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import { COMPENSATION_WARNING, previewRetry } from "../../../contract/retry-preview.js";
+import { DISCARD_WARNING, previewRetry } from "../../../contract/retry-preview.js";
 import type { Action } from "../../components/action.js";
 import type { Confirmation } from "../../components/confirm.js";
 import { call } from "../../state/calls.js";
@@ -25,11 +26,22 @@ export function retryAction(
     }
     if (fromStep !== undefined || task.rollback?.state === "finished")
       await confirm(await repetitionOf(task, fromStep));
-    const intent = `tasks/${task.id}/retry?${new URLSearchParams(query).toString()}`;
-    // The mesh rejects the retry if the task has run again since the user saw it.
-    await send("POST", `${intent}&asOfMs=${Date.parse(task.finishedAt ?? "")}`, undefined, intent);
+    await send("POST", retryPath(task, query), undefined, JSON.stringify([task.id, query]));
     return [result, ...relatives.map((line) => `${line}.`)].join(" ");
   };
+}
+
+/** The mesh rejects the request if the task has run again since the user saw it. */
+export function retryPath(
+  { id, finishedAt }: TaskJson,
+  query: Readonly<Record<string, string>> = {},
+): string {
+  const asOfMs = String(Date.parse(finishedAt ?? ""));
+  return `tasks/${id}/retry?${new URLSearchParams({ ...query, asOfMs }).toString()}`;
+}
+
+export function stepReader({ id }: TaskJson): (query: string) => Promise<StepPageJson> {
+  return (query) => call("GET", `tasks/${id}/steps${query}`);
 }
 
 async function relativeLines({ id }: TaskJson): Promise<string[]> {
@@ -42,15 +54,15 @@ async function repetitionOf(task: TaskJson, fromStep: string | undefined): Promi
   const {
     discarded,
     repeated,
-    warning = discarded.length > 0 ? COMPENSATION_WARNING : "",
-  } = await previewRetry(task, fromStep, (page) => call("GET", `tasks/${task.id}/steps${page}`));
+    warning = "",
+  } = await previewRetry(task, fromStep, stepReader(task));
   const intro =
     repeated.length > 0
       ? "These steps run again, followed by any that have not completed:"
       : "The steps that have not completed run again.";
   return {
     title: fromStep === undefined ? "Retry after the rollback?" : `Retry from "${fromStep}"?`,
-    consequence: `${warning} Children and received events are kept. ${intro}`,
+    consequence: `${warning} ${discarded.length > 0 ? DISCARD_WARNING : ""} Children and received events are kept. ${intro}`,
     items: repeated,
     action: fromStep === undefined ? "Retry task" : "Discard and retry",
   };

@@ -1,6 +1,7 @@
 // A task's steps, waits and children on one time axis.
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
+import { shownStatus } from "../../../contract/presentation.js";
 import type { TaskPage } from "../../../contract/resources/responses.js";
 import type { StepFailureJson, StepJson, StepPageJson } from "../../../contract/resources/step.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
@@ -18,6 +19,18 @@ import { Button } from "../../components/button.js";
 
 const MAX_CHILDREN = 20;
 const MAX_PREVIEW_CHARS = 80;
+
+const STEP_LABELS = {
+  unknown: "step",
+  none: "step",
+  function: "step with undo",
+  final: "final step",
+};
+/** A call stays open in the record if its task finishes first. */
+const LEFT_OPEN: Readonly<Record<string, string>> = {
+  waiting: "abandoned",
+  started: "interrupted",
+};
 
 interface Row {
   readonly key: string;
@@ -93,19 +106,6 @@ export function StepTimeline({ task, firstPage, nowMs, canAct }: StepTimelinePro
   );
 }
 
-export function ReplayNotices({ notices = [] }: { readonly notices: StepPageJson["notices"] }) {
-  if (notices.length === 0) return null;
-  return (
-    <Section title="Needs attention">
-      {notices.map(({ message }) => (
-        <p key={message}>
-          <StateMark state="waiting">Check effects</StateMark> {message}
-        </p>
-      ))}
-    </Section>
-  );
-}
-
 function ChildCounts({ task, shown }: { readonly task: TaskJson; readonly shown: number }) {
   if (!task.children) return null;
   const { total, completed, dead, cancelled } = task.children;
@@ -135,7 +135,8 @@ function TimelineRow({
   readonly axis: Axis;
 }) {
   const { name, kind, status, startMs, endMs, detail, step, failures } = row;
-  const canRetry = canAct && (task.status === "dead" || task.status === "cancelled");
+  const hasFailed = task.status === "dead" || task.status === "cancelled";
+  const canRetry = canAct && hasFailed && task.rollback?.state !== "failed";
   const durationMs = Math.max(0, (endMs ?? axis.toMs) - startMs);
   const percent = (ms: number): string => `${(100 * ms) / Math.max(1, axis.toMs - axis.fromMs)}%`;
   const start = new Date(startMs).toISOString();
@@ -189,14 +190,13 @@ function discardedUndoRows(
 
 function stepRow(step: StepJson, task: TaskJson, nowMs: number): Row {
   const { name, kind, wakeAt } = step;
-  // A wait stays open in the record if its task finishes first.
-  const status = step.status === "waiting" && task.finishedAt !== null ? "abandoned" : step.status;
+  const status = (task.finishedAt !== null && LEFT_OPEN[step.status]) || step.status;
   const wakeVerb = kind === "sleep" ? "wakes" : "times out";
   return {
     key: `${kind} ${name}`,
-    step: step.fence === 0 ? undefined : name,
+    step: step.fence === 0 || name.startsWith("undo:") ? undefined : name,
     name,
-    kind: (kind === "run" ? "step" : kind) + (step.unused === true ? ", not replayed" : ""),
+    kind: kind === "run" ? STEP_LABELS[step.undo ?? "unknown"] : kind,
     status,
     startMs: Date.parse(step.startedAt),
     endMs: parseTime(step.finishedAt ?? task.finishedAt),
@@ -280,7 +280,7 @@ function childRow(child: TaskJson): Row {
     key: id,
     name: <a href={hrefOf("tasks", id)}>{nameOf(child)}</a>,
     kind: "child",
-    status,
+    status: shownStatus(child),
     startMs: Date.parse(child.createdAt),
     endMs: parseTime(child.finishedAt),
     detail:

@@ -1,24 +1,27 @@
 // The buttons that change one task.
 import { useSignal } from "@preact/signals";
 import type { TaskJson } from "../../../contract/resources/task.js";
+import type { StoppedStep } from "../../../contract/retry-preview.js";
 import { type Action, ActionButton } from "../../components/action.js";
 import { bulkAction } from "../../components/bulk-action.js";
 import { goTo, hrefOf } from "../../state/route.js";
 import { retryAction } from "./retry.js";
+import { ResolveDialog } from "./stop.js";
 import { EditDialog, EventDialog } from "./task-dialogs.js";
 import { Button } from "../../components/button.js";
 
 interface TaskActionsProps {
   readonly task: TaskJson;
-  /** Whether it has failed steps or dead children that a plain retry would not run again. */
-  readonly hasFailedWork: boolean;
+  /** Whether it has dead children that a plain retry would not run again. */
+  readonly hasDeadChildren: boolean;
+  readonly stoppedStep: StoppedStep | undefined;
 }
 
-export function TaskActions({ task, hasFailedWork }: TaskActionsProps) {
+export function TaskActions({ task, hasDeadChildren, stoppedStep }: TaskActionsProps) {
   const { id, type, status, children, suspension, rollback } = task;
   const isRollingBack = rollback?.state === "active";
   // A dialog stays open if the task's status changes, so that no input is lost.
-  const dialog = useSignal<"edit" | "event" | null>(null);
+  const dialog = useSignal<"edit" | "event" | StoppedStep | null>(null);
   const close = (): void => void (dialog.value = null);
   const canRetry = status === "dead" || status === "cancelled";
   const isFinished = canRetry || status === "completed";
@@ -30,29 +33,24 @@ export function TaskActions({ task, hasFailedWork }: TaskActionsProps) {
       {isFinished || isRollingBack || status === "running" ? null : (
         <Button onClick={() => (dialog.value = "edit")}>Edit…</Button>
       )}
-      {rollback?.state === "failed" ? (
-        <ActionButton run={retryAction(task, {}, "Rollback continued.")}>
-          Continue rollback
+      {stoppedStep === undefined ? null : (
+        <Button onClick={() => (dialog.value = stoppedStep)}>Resolve…</Button>
+      )}
+      {canRetry ? <ActionButton run={retryAction(task, {})}>Retry</ActionButton> : null}
+      {canRetry && hasDeadChildren ? (
+        <ActionButton
+          run={retryAction(task, { failed: "true" }, "Task and dead children retried.")}
+        >
+          Retry with dead children
         </ActionButton>
       ) : null}
       {canRetry && rollback?.state !== "failed" ? (
-        <>
-          {hasFailedWork ? (
-            <ActionButton
-              title="Run only its failed steps and dead children again"
-              run={retryAction(task, { failed: "true" }, "Failed steps and dead children retried.")}
-            >
-              Retry what failed
-            </ActionButton>
-          ) : null}
-          <ActionButton run={retryAction(task, {})}>Retry</ActionButton>
-          <ActionButton
-            title="Also retry the dependents and descendants that were cancelled with it"
-            run={retryAction(task, { dependents: "true" })}
-          >
-            Retry with dependents
-          </ActionButton>
-        </>
+        <ActionButton
+          title="Also retry the dependents and descendants that were cancelled with it"
+          run={retryAction(task, { dependents: "true" })}
+        >
+          Retry with dependents
+        </ActionButton>
       ) : null}
       {isFinished || isRollingBack ? null : (
         <>
@@ -75,6 +73,9 @@ export function TaskActions({ task, hasFailedWork }: TaskActionsProps) {
       <a href={hrefOf("tasks", "new", { type, like: id })}>Submit a copy</a>
       {dialog.value === "edit" ? <EditDialog task={task} onClose={close} /> : null}
       {dialog.value === "event" ? <EventDialog task={task} onClose={close} /> : null}
+      {dialog.value !== null && typeof dialog.value === "object" ? (
+        <ResolveDialog task={task} step={dialog.value} onClose={close} />
+      ) : null}
     </div>
   );
 }

@@ -2,6 +2,7 @@
 import { formatExactDuration } from "../../../contract/input/duration.js";
 import { bullmqOptionsOf } from "../../../contract/jobs.js";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
+import { shownStatus } from "../../../contract/presentation.js";
 import type { TaskJson, TaskLogJson } from "../../../contract/resources/task.js";
 import type { StepPageJson } from "../../../contract/resources/step.js";
 import type { WhyJson } from "../../../contract/resources/why.js";
@@ -17,7 +18,8 @@ import { canDo } from "../../state/session.js";
 import { Dependencies, Flow } from "./dependencies.js";
 import { LastError, withoutLastError } from "./last-error.js";
 import { JsonText, Section } from "./section.js";
-import { ReplayNotices, StepTimeline } from "./step-timeline.js";
+import { StepTimeline } from "./step-timeline.js";
+import { StopFacts, useStoppedStep } from "./stop.js";
 import { TaskHistory, formatSentence } from "./task-history.js";
 import { dataOf, nameOf } from "./submission.js";
 import { TaskActions } from "./task-actions.js";
@@ -32,6 +34,7 @@ export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
   const { data: task, problem } = useResponse<TaskJson>(path);
   const why = useResponse<WhyJson>(`${path}/why`);
   const steps = useResponse<StepPageJson>(task === undefined ? null : `${path}/steps`).data;
+  const stoppedStep = useStoppedStep(task);
   if (task === undefined) return <MissingTask problem={problem} isPast={snapshot.isPast} />;
   const command = why.data?.reasons.find((reason) => reason.command !== undefined)?.command;
   const canAct = canDo(snapshot, "operate", task.queue);
@@ -44,13 +47,17 @@ export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
             job <Copyable text={task.job.id} />
           </span>
         )}
-        <StateMark state={task.status} />
+        <StateMark state={shownStatus(task)} />
         {task.rollback?.state === "active" ? (
           <StateMark state="waiting">rolling back</StateMark>
         ) : null}
         <Copyable text={task.id} />
         {canAct ? (
-          <TaskActions task={task} hasFailedWork={command?.endsWith("--failed") === true} />
+          <TaskActions
+            task={task}
+            hasDeadChildren={command?.endsWith("--failed") === true}
+            stoppedStep={stoppedStep}
+          />
         ) : null}
       </div>
       <LastError task={task} />
@@ -68,7 +75,7 @@ export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
         ))}
         {why.data === undefined && why.problem !== null ? <p>{why.problem}</p> : null}
       </div>
-      <ReplayNotices notices={steps?.notices} />
+      {task.stopped === true ? <StopFacts step={stoppedStep} why={why.data} /> : null}
       <div class="parts">
         <Section title="Data">
           <Payload task={task} value={dataOf(task)} />

@@ -126,7 +126,7 @@ interface FormDialogProps {
   readonly children: ComponentChildren;
 }
 
-function FormDialog({ title, action, send, onClose, children }: FormDialogProps) {
+export function FormDialog({ title, action, send, onClose, children }: FormDialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
   useEffect(() => dialog.current?.showModal(), []);
   const { onSubmit, problem } = useSubmit(async (...request) => {

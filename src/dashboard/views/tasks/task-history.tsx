@@ -12,7 +12,7 @@ import { hrefOf } from "../../state/route.js";
 import { processOf } from "../workers/external.js";
 import { isLastError } from "./last-error.js";
 import { Section } from "./section.js";
-import { shownOutcome } from "../../../contract/presentation.js";
+import { shownOutcome, shownStatus } from "../../../contract/presentation.js";
 
 interface HistoryEntry {
   /** A `StateMark` state. Null if the entry has none. */
@@ -112,10 +112,10 @@ function finalEntry(
     return { state: status, title, atMs: waitingSinceMs, precedingWait: null, summary };
   }
   const endMs = Date.parse(finishedAt);
-  const title = { completed: "Completed", dead: "Dead", cancelled: "Cancelled" }[status as string];
+  const state = shownStatus(task);
   return {
-    state: status,
-    title: title ?? status,
+    state,
+    title: state.charAt(0).toUpperCase() + state.slice(1),
     atMs: endMs,
     precedingWait: waitText(endMs - waitingSinceMs),
     summary: `${formatSpan(endMs - Date.parse(task.createdAt))} in total`,

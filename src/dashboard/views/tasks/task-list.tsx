@@ -1,6 +1,7 @@
 // The filtered task list, for opening one task or changing many.
 import { useSignal } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
+import { shownStatus } from "../../../contract/presentation.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import type { Snapshot } from "../../state/history.js";
 import { formatClock, Age, formatSpan } from "../../components/age.js";
@@ -138,7 +139,7 @@ function columnsAt(nowMs: number): readonly Column<TaskJson>[] {
     {
       title: "State",
       width: "13ch",
-      cell: ({ status, waitingFor = status }) => <StateMark state={status}>{waitingFor}</StateMark>,
+      cell: (task) => <StateMark state={shownStatus(task)}>{task.waitingFor}</StateMark>,
     },
     {
       title: "Type",

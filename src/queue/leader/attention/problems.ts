@@ -1,14 +1,12 @@
-// The rules that turn schedules, dead tasks, replay notices and queue statistics into problems.
+// The rules that turn schedules, dead tasks and queue statistics into problems.
 import { commonMessage, jobNamesText } from "../../../contract/error-groups.js";
-import { SEARCH_LIMITS } from "../../../contract/input/request-limits.js";
 import type { ProblemKind } from "../../../contract/resources/attention.js";
 import { failedRuns } from "../../../contract/resources/schedule.js";
-import { REVERSAL_WARNING } from "../../../contract/retry-preview.js";
 import type { QueueSummary, WorkProblem } from "../../../gen/mesh/v1/attention.js";
 import { TaskError, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { DeadLetterEviction } from "../redis-pipeline/retention.js";
 import type { TaskReader } from "../../redis/reader.js";
-import { decodeRunState, definitionOf } from "../../redis/records/run-state.js";
+import { decodeRunState, definitionOf, isStopped } from "../../redis/records/run-state.js";
 import { StateView } from "../../redis/records/state-view.js";
 import { JobNameCollector } from "../../redis/search/dead-letter-groups.js";
 import { errorGroupKey, errorGroupOf } from "../../redis/search/task-filter.js";
@@ -23,7 +21,6 @@ const DEAD_SCAN = { statuses: [TaskStatus.DEAD], maxSearched: 10_000, waitLimitM
 const SCHEDULED_JOB_ID = /^repeat:(.+):\d+$/;
 const MAX_BLOCKED_PARENTS = 1_000;
 const MAX_ERROR_GROUPS = 1_000;
-const MAX_NOTICED_TASKS = 1_000;
 const MIN_BACKLOG = 10;
 const MAX_ERROR_LENGTH = 200;
 /** A queue is failing if at least this many recent attempts failed, and at least this share. */
@@ -71,27 +68,6 @@ export function scheduleProblems(
   });
 }
 
-/**
- * Groups the tasks that stored a replay notice in the last day, whatever their status. A filter lists the newest.
- * @throws RedisUnavailable
- */
-export async function replayProblems(reader: TaskReader, nowMs: number): Promise<Problem[]> {
-  const times = await reader.getNoticeTimes(nowMs - DAY_MS, MAX_NOTICED_TASKS);
-  const groups = new ProblemGroups();
-  for (const [taskId, state] of await reader.getStates([...times.keys()])) {
-    const { queue, type } = definitionOf(state);
-    const { count, filter } = groups.add(`${queue} ${type}`, 1, times.get(taskId) ?? nowMs, () => {
-      return { kind: "unsafe-replay", message: "", queue, type, taskId, filter: { queue, type } };
-    });
-    if (count <= SEARCH_LIMITS.filterIds)
-      filter["id"] = count === 1 ? taskId : `${filter["id"]},${taskId}`;
-  }
-  return groups.describe(
-    ({ count, queue, type }) =>
-      `${countText(count, "task")} of type ${JSON.stringify(type)} in queue ${queue} may have repeated or skipped work in a replay or rollback: check the effects, and follow the task's notice`,
-  );
-}
-
 export function evictionProblems(
   eviction: DeadLetterEviction | undefined,
   nowMs: number,
@@ -103,13 +79,20 @@ export function evictionProblems(
   return [{ kind: "dead-letter-limit", message, queue: "", count, filter: { status: "dead" } }];
 }
 
+export function hasStopped({ status, error, options }: StateView): boolean {
+  return isStopped(status, TaskError.decode(error).name, options);
+}
+
 export interface DeadTaskProblems {
   readonly problems: readonly Problem[];
   readonly partial: boolean;
+  readonly stoppedIds: readonly string[];
+  /** Where a scan of the older dead tasks starts, if there are any. */
+  readonly next: number | undefined;
 }
 
 /**
- * Finds failed undos, new error groups, failing job schedulers and blocked parents in one pass over the newest dead tasks.
+ * Finds stopped tasks, new error groups, failing job schedulers and blocked parents in one pass over the newest dead tasks.
  * @throws RedisUnavailable
  */
 export async function deadTaskProblems(
@@ -120,23 +103,18 @@ export async function deadTaskProblems(
   const errors = new ProblemGroups();
   const isNew = ({ sinceMs = 0 }: Problem): boolean => sinceMs > nowMs - DAY_MS;
   const names = new JobNameCollector<Problem>(reader);
-  const undos = new ProblemGroups();
+  const stoppedIds: string[] = [];
   const schedulers = new ProblemGroups();
   const blockedSinceMs = new Map<string, number>();
   const { next } = await reader.scan(DEAD_SCAN, (taskId, state) => {
     const view = new StateView(state);
+    if (hasStopped(view)) {
+      stoppedIds.push(taskId);
+      return true;
+    }
     const { queue, type, parent, finishedAtMs } = view;
     const error = decryptError(taskId, TaskError.decode(view.error), keyring);
     const message = `${error.name}: ${error.message}`.slice(0, MAX_ERROR_LENGTH);
-    const hasFailedUndo = view.options.rollback?.isActive === true;
-    if (hasFailedUndo) {
-      // The filter must not match tasks that have rolled back, because a retry runs those forward.
-      undos.add(`${queue} ${errorGroupKey(type, error)}`, 1, finishedAtMs, () => {
-        const filter = { status: "dead", queue, group: errorGroupOf(type, error) };
-        return { kind: "failed-undo", message: "", queue, type, taskId, filter };
-      });
-      return undos.size < MAX_ERROR_GROUPS;
-    }
     const group = errors.add(`${queue} ${errorGroupKey(type, error)}`, 1, finishedAtMs, () => {
       const filter = { status: "dead", queue, group: errorGroupOf(type, error) };
       return { kind: "new-errors", message, queue, type, taskId, filter };
@@ -173,10 +151,6 @@ export async function deadTaskProblems(
       : `${countText(group.count, "task")} of type "${group.type}"`;
   };
   const problems = [
-    ...undos.describe(
-      (group) =>
-        `${subjectOf(group)} in queue ${group.queue} could not undo all steps: fix the cause, and retry to finish the rollback; ${REVERSAL_WARNING}`,
-    ),
     ...errors.describe((group) => `${subjectOf(group)} died with ${group.message}`).filter(isNew),
     ...schedulers.describe(
       ({ count, message }) => `${message}: ${countText(count, "run")} died in the last day`,
@@ -186,7 +160,8 @@ export async function deadTaskProblems(
         `queue ${queue} has ${countText(count, "task")} waiting for a dead child: retry or delete the child`,
     ),
   ];
-  return { problems, partial: next !== undefined || blockedSinceMs.size > MAX_BLOCKED_PARENTS };
+  const partial = next !== undefined || blockedSinceMs.size > MAX_BLOCKED_PARENTS;
+  return { problems, partial, stoppedIds, next };
 }
 
 /** A queue's last minutes. */

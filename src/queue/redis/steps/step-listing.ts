@@ -172,18 +172,3 @@ function oldOutcomeOf(
   const status = call.kind === CallKind.SLEEP ? StepStatus.COMPLETED : StepStatus.TIMED_OUT;
   return { status, finishedAtMs: call.wakeAtMs };
 }
-
-export async function readFinalErrors(
-  reader: { getJournal(id: string): Promise<StoredJournal | undefined> },
-  id: string,
-) {
-  const failed = ((await reader.getJournal(id))?.journal.calls ?? []).filter(
-    ({ status }) => status === CallStatus.FAILED,
-  );
-  return new Map(
-    failed.map((call) => [
-      stepNameOf(call),
-      { isFatal: call.isFatal, isHandled: call.isSeen, isReplaced: false },
-    ]),
-  );
-}

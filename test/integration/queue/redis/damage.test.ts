@@ -77,7 +77,7 @@ test("a notice that release 0.4 did not record in the ledger is not taken for da
   await fill();
   await redis.zadd(log.keys.noticed, 1, "p");
   await redis.set(log.keys.applied, `${log.lastIndex} 1 1 - 04`);
-  expect((await log.reader.getNoticeTimes(0, 10)).size).toBe(2);
+  expect(await redis.zcard(log.keys.noticed)).toBe(2);
   expect(await findDamage()).toEqual([]);
 
   await log.applier.convert(() => undefined);

@@ -97,7 +97,6 @@ function reads(): Record<string, () => Promise<unknown>> {
     count: () => reader.count({ statuses: [TaskStatus.DEAD], waitLimitMs: 60_000 }),
     counts: () => reader.counts(),
     steps: () => reader.getOldSteps("c", ""),
-    notices: () => reader.getNoticeTimes(0, 10),
     children: related("r", TaskRelation.CHILDREN),
     descendants: related("r", TaskRelation.DESCENDANTS),
     dependencies: related("after", TaskRelation.DEPENDENCIES),
