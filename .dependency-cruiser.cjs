@@ -52,6 +52,8 @@ const LAYERS = {
   "src/raft": [["storage"], ["core"]],
 };
 
+const STEP_ENGINE = "^src/worker/attempts/workflow/";
+
 const layerRules = Object.entries(LAYERS).flatMap(([parent, rows]) => [
   ...rows.flatMap((row, depth) =>
     row.map((folder) => ({
@@ -74,11 +76,12 @@ const layerRules = Object.entries(LAYERS).flatMap(([parent, rows]) => [
 module.exports = {
   forbidden: [
     ...layerRules,
-    { name: "no-cycles", from: {}, to: { circular: true } },
+    { name: "no-cycles", from: { pathNot: STEP_ENGINE }, to: { circular: true } },
     {
-      name: "inference-has-one-interface",
-      from: { path: "^src/", pathNot: "^src/worker/attempts/inference/" },
-      to: { path: "^src/worker/attempts/inference/(?!inference|heuristics)" },
+      name: "no-cycles-in-the-step-engine",
+      comment: "A run and its calls refer to each other, but only by type.",
+      from: { path: STEP_ENGINE },
+      to: { circular: true, viaOnly: { dependencyTypesNot: ["type-only"] } },
     },
     {
       name: "gateway-only-translates",

@@ -111,7 +111,7 @@ async function measureParallel() {
   );
   const fanOut = sdk.workflow(async (_, ctx) => {
     const step = (/** @type {string} */ name) => {
-      if (variant === "signal") return ctx.step(name, (signal) => Number(!signal.aborted), {});
+      if (variant === "signal") return ctx.step(name, ({ signal }) => Number(!signal.aborted), {});
       return variant === "options"
         ? ctx.step(name, () => 1, { maxAttempts: 2 })
         : ctx.step(name, () => 1);

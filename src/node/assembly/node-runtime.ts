@@ -8,7 +8,6 @@ import { MembershipReconciler } from "../membership/membership-reconciler.js";
 import { ClusterView } from "../reads/cluster-view.js";
 import { TaskFeed } from "../reads/task-feed.js";
 import type { NodeTaskReads } from "../reads/task-reads.js";
-import type { OutageClock } from "../../rpc/transport/outage-clock.js";
 import type { MeshAccess } from "../../worker/agent/handler-calls.js";
 import { BackupSchedule } from "../recovery/backup-schedule.js";
 import { ExternalWorkers } from "../relay/external-workers.js";
@@ -72,7 +71,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const { raft, leadership, machine, fitness } = consensus;
   const feed = new TaskFeed();
   const { events, reads } = createReads(consensus, feed);
-  const access = handlerAccess(reads, () => server, fitness.failover?.clock);
+  const access = handlerAccess(reads, () => server);
   const agent = createAgent(parts, machine, stalls, reporter.recordLeaseChange, access);
   const membershipReconciler = new MembershipReconciler(consensus);
   const stage: NodeStage = { isUp: false, isDraining: false, isStopping: false };
@@ -156,19 +155,11 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
 }
 
 /** The calls of this node's own handlers. */
-function handlerAccess(
-  reads: NodeTaskReads,
-  server: () => NodeServer,
-  outage: OutageClock | undefined,
-): MeshAccess {
+function handlerAccess(reads: NodeTaskReads, server: () => NodeServer): MeshAccess {
   return {
-    outage,
-    get: (request, signal) => reads.get(request, signal),
     recordSteps: (request) => server().recordSteps(request),
-    sendEvent: (request) => server().sendEvent(request),
-    cancel: (request) => server().cancel(request),
-    retry: (request) => server().retry(request),
-    listSteps: (request) => server().listSteps(request),
+    syncWorkflow: (request) => server().syncWorkflow(request),
+    listKnownChildren: (request) => server().listKnownChildren(request),
     listResults: (request) => reads.results(request),
     submit: (item, signal) =>
       server().submissions.submitOne(item, { ...detachedContext(Infinity), signal }),

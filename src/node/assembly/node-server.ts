@@ -1,6 +1,5 @@
 // The gRPC server of a node: every service that it offers to clients, peers and workers.
 import type { UnaryName, RequestOf, ResponseOf } from "../../contract/operations.js";
-import type { SendEventRequest, SendEventResponse } from "../../gen/mesh/v1/steps.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import type { CallGateOptions } from "../api/server/call-gate.js";
 import { createGrpcServer, type GrpcServer } from "../api/server/server.js";
@@ -82,12 +81,8 @@ export interface NodeServer extends GrpcServer {
   readonly submissions: SubmissionForwarder;
   /** Forwards the steps of this node's own handlers to the leader. */
   readonly recordSteps: (request: RecordStepsRequest) => Promise<RecordStepsResponse>;
-  readonly sendEvent: (request: SendEventRequest) => Promise<SendEventResponse>;
   readonly syncWorkflow: WorkflowReads["sync"];
   readonly listKnownChildren: WorkflowReads["knownChildren"];
-  readonly listSteps: WorkflowReads["steps"];
-  readonly cancel: (request: RequestOf<"cancelTask">) => Promise<unknown>;
-  readonly retry: (request: RequestOf<"retryTask">) => Promise<unknown>;
 }
 
 /** Listens; throws PortTaken or BindFailed. */
@@ -174,9 +169,6 @@ export async function serveNode(
     clients,
     submissions,
     ...calls,
-    cancel: leader.cancel,
-    retry: leader.retry,
-    listSteps: (request) => workflows.steps(request),
     syncWorkflow: (request) => workflows.sync(request),
     listKnownChildren: (request) => workflows.knownChildren(request),
     close: (graceMs) => {
@@ -192,7 +184,7 @@ export async function serveNode(
 function stepCalls(
   tasks: LeaderTaskOperations,
   forwarder: Forwarder,
-): Pick<NodeServer, "recordSteps" | "sendEvent"> & { readonly leader: LeaderCalls } {
+): Pick<NodeServer, "recordSteps"> & { readonly leader: LeaderCalls } {
   const onLeader = <Name extends UnaryName>(
     name: Name,
     request: RequestOf<Name>,
@@ -223,7 +215,6 @@ function stepCalls(
     },
     recordSteps: (request) =>
       onLeader("recordSteps", request, (one) => tasks.recordSteps(one, DEFAULT_CALL_TIMEOUT_MS)),
-    sendEvent: (request) => onLeader("sendEvent", request, (one) => tasks.sendEvent(one)),
   };
 }
 

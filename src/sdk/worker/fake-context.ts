@@ -1,37 +1,29 @@
 // Runs a handler in a unit test, without a mesh.
 import { randomUUID } from "node:crypto";
-import { Readable } from "node:stream";
 import type { ChildOptions } from "../../contract/task-types/index.js";
 import {
   type AbortReason,
   AttemptAborted,
   type AwaitedResult,
-  type ChildTask,
-  type EventOptions,
-  type FinishedChildren,
   type HandledTask,
   type HandlerContext,
   RetryAfterError,
-  type StepContext,
-  type StepOptions,
   type TaskResult,
 } from "../../worker/attempts/handler.js";
 import type { LogLevel } from "../../worker/attempts/log-line.js";
 import { stringifyField } from "../../contract/input/json-text.js";
 import type { AsJson } from "../../contract/task-types/index.js";
 import { resultOf } from "../../worker/attempts/outcome.js";
-import type { StepLog } from "../../worker/attempts/steps/step-log.js";
-import {
-  finishedChildren,
-  type ChildrenWait,
-  type Positioned,
-} from "../../worker/attempts/steps/children-wait.js";
-import type { Steps } from "../../worker/attempts/steps/steps.js";
+import { CallKind, type Fact, FactType } from "../../gen/mesh/v1/workflow.js";
+import { parseResult } from "../../worker/attempts/workflow/arguments.js";
+import { durableCalls } from "../../worker/attempts/workflow/calls.js";
 import { type Declarable, DECLARE } from "../../worker/attempts/workflow/declaration.js";
+import { read, related } from "../../worker/attempts/workflow/requests.js";
+import { currentScope } from "../../worker/attempts/workflow/scope.js";
 import { progressOf } from "../../worker/attempts/progress.js";
 import type { Handler } from "./handlers.js";
-import { MemorySteps } from "./memory-steps.js";
-import { SimulatedRuns } from "./simulated-runs.js";
+import { MemoryTask } from "./memory-task.js";
+import { StrictRuns } from "./strict-runs.js";
 
 export interface FakeContextOptions {
   /** Attempt number. Default: 1. */
@@ -41,7 +33,7 @@ export interface FakeContextOptions {
   readonly fence?: number | undefined;
   /** Results of the task's dependencies. Default: none. */
   readonly results?: readonly AwaitedResult[] | undefined;
-  /** Results of steps that have already run, by name. */
+  /** Results by step name. The functions of these steps are not called. */
   readonly steps?: Readonly<Record<string, unknown>> | undefined;
   /** Values of events, by name. A wait for any other event times out, or throws if it has no timeout. */
   readonly events?: Readonly<Record<string, unknown>> | undefined;
@@ -64,8 +56,6 @@ export interface FakeContext extends HandlerContext {
   readonly steps: Readonly<Record<string, unknown>>;
   /** Milliseconds of each sleep, by name. Sleeps take no time. */
   readonly sleeps: Readonly<Record<string, number>>;
-  /** What a mesh would report as `unsafe-replay`. Each also emits the warning `TASKMESH_UNSAFE_REPLAY`. */
-  readonly notices: readonly { kind: string; name: string; message: string }[];
   /** Aborts the handler's signal. Default reason: "cancelled". */
   readonly abort: (reason?: AbortReason) => void;
 }
@@ -91,56 +81,57 @@ const FAKE_TASK: Omit<HandledTask, "data" | "attempt"> = {
   metadata: {},
 };
 
-/** For each fake context, the function that runs a handler as a new attempt of its task. */
-const runners = new WeakMap<HandlerContext, (code: () => unknown) => Promise<unknown>>();
+const runsByContext = new WeakMap<HandlerContext, StrictRuns>();
 
 export function fakeContext({
   attempt = 1,
   fence = 1,
   maxAttempts = 3,
   results = [],
+  steps: given = {},
+  events = {},
   children = [],
   descendants = [],
-  ...stored
 }: FakeContextOptions = {}): FakeContext {
   const controller = new AbortController();
-  const progressed: number[] = [];
-  const progressData: unknown[] = [];
-  const lines: FakeLine[] = [];
+  const recorder = new Recorder(given);
+  const task = new MemoryTask(randomUUID(), controller.signal, {
+    ...{ events, children, descendants },
+    dependencies: results.map(({ id, status, result }) => ({ id, status, result })),
+    onFact: (fact, value) => recorder.onFact(fact, value),
+    onChild: ({ type, dataJson, optionsJson, key }) => {
+      const options = JSON.parse(optionsJson, reviveRunAt) as ChildOptions;
+      const data: unknown = JSON.parse(dataJson);
+      recorder.submitted.push({
+        type,
+        data,
+        options: key === undefined ? options : { ...options, key },
+      });
+    },
+  });
+  const runs = new StrictRuns(task, {
+    attempt,
+    defaults: { maxAttempts },
+    aroundStep: (name, run) => (Object.hasOwn(given, name) ? Promise.resolve(given[name]) : run()),
+    onRun: (isFirst) => recorder.onRun(isFirst),
+  });
   const logAt =
     (level: LogLevel) =>
-    (message: string, fields: Readonly<Record<string, unknown>> = {}): void =>
-      void lines.push({ level, message, fields });
-  const store = new MemorySteps(stored.steps ?? {}, stored.events ?? {}, controller.signal);
-  const fakeChildren = new FakeChildren(children, descendants);
-  const task = {
-    ...FAKE_TASK,
-    keyId: randomUUID(),
-    maxAttempts,
-    isLastAttempt: attempt >= maxAttempts,
-  };
-  const runs = new SimulatedRuns(store, task, () => fakeChildren.beginRun());
-  const prepare = (type: string, data: unknown, options: ChildOptions): PrepareChild =>
-    fakeChildren.prepare(runs.steps, { type, data: jsonRoundTrip(data), options });
+    (message: string, fields: Readonly<Record<string, unknown>> = {}): void => {
+      if (recorder.isNew(level)) recorder.lines.push({ level, message, fields });
+    };
+  const { progressed, progressData, lines, submitted, steps, sleeps } = recorder;
   const context: FakeContext & Declarable = {
-    ...{
-      attempt,
-      maxAttempts,
-      fence,
-      progressed,
-      progressData,
-      lines,
-      submitted: fakeChildren.submitted,
-    },
+    ...{ attempt, maxAttempts, fence, progressed, progressData, lines, submitted, steps, sleeps },
+    ...durableCalls(() => runs.current),
     isLastAttempt: attempt >= maxAttempts,
     isSuspended: false,
-    steps: store.steps,
-    sleeps: store.sleeps,
-    notices: store.notices,
     signal: controller.signal,
     progress: (value) => {
+      if (!recorder.isNew("progress")) return;
       const progress = progressOf(value);
-      if (progress.kind === "invalid") logAt("warn")(progress.warning);
+      if (progress.kind === "invalid")
+        lines.push({ level: "warn", message: progress.warning, fields: {} });
       else if (progress.data !== undefined) progressData.push(JSON.parse(progress.data));
       if (typeof value === "number") progressed.push(value);
     },
@@ -148,176 +139,65 @@ export function fakeContext({
     retryAfter: (ms, message) => {
       throw new RetryAfterError(ms, message);
     },
-    submit: (type, data = null, options = {}) =>
-      runs.steps.request(`submit "${type}"`, prepare(type, data, options)),
-    invoke: (type, data = null, options = {}) =>
-      runs.steps.invoke(fakeChildren, type, options, prepare(type, data, options)),
-    patched: (name) => runs.steps.patched(name),
-    results: () => Promise.resolve(results),
+    results: () => read(runs.current, () => Promise.resolve(results)),
+    iterateResults: () => related(runs.current, "dependencies", results.length),
     abort: (reason = "cancelled") => controller.abort(new AttemptAborted(reason)),
-    iterateResults: () =>
-      iterate(
-        results.map(({ id, status, result }) => ({
-          id,
-          status,
-          result,
-          type: FAKE_TASK.type,
-          error: null,
-        })),
-      ),
-    step: <Result>(
-      name: string,
-      run: (step: StepContext) => Result,
-      options?: StepOptions<never>,
-    ) => runs.steps.step(name, run, options),
-    sleep: (name, ms) => runs.steps.sleep(name, ms),
-    waitForEvent: (name: string, options?: EventOptions) => runs.steps.waitForEvent(name, options),
-    waitForChildren: (options) =>
-      runs.steps.waitForChildren(options, (all) => fakeChildren.wait(runs.steps.run.log, all)),
-    snooze: (ms) => runs.steps.snooze(ms),
-    [DECLARE]: (defaults) => runs.steps.declareWorkflow(defaults),
+    [DECLARE]: (defaults) => runs.current.declare(defaults),
   };
-  runners.set(context, (code) => {
-    fakeChildren.beginAttempt();
-    return runs.attempt(code);
-  });
+  runsByContext.set(context, runs);
   return context;
 }
 
-type PrepareChild = () => () => Promise<ChildTask>;
-
-class FakeChildren {
+/** Collects what a handler has done. */
+class Recorder {
+  readonly progressed: number[] = [];
+  readonly progressData: unknown[] = [];
+  readonly lines: FakeLine[] = [];
   readonly submitted: SubmittedChild[] = [];
-  readonly #outcomes: readonly Partial<TaskResult>[];
-  readonly #descendants: readonly Partial<TaskResult>[];
-  /**
-   * The type of each child, keyed by its identity, so that a second attempt does not count its children again.
-   */
-  readonly #types = new Map<string, string>();
-  /** The IDs of this attempt's children, and of those that precede the current replay. */
-  readonly #ids = new Map<string, string>();
-  #replayedIds = new Map<string, string>();
-  readonly #positions = new Map<string, number>();
-  #waitCount = 0;
+  readonly steps: Record<string, unknown>;
+  readonly sleeps: Record<string, number> = {};
+  /** By scope and kind, the outputs of the attempt and of its current run. */
+  readonly #counts = new Map<string, { attempt: number; run: number }>();
 
-  constructor(
-    outcomes: readonly Partial<TaskResult>[],
-    descendants: readonly Partial<TaskResult>[],
-  ) {
-    this.#outcomes = outcomes;
-    this.#descendants = descendants;
+  constructor(steps: Readonly<Record<string, unknown>>) {
+    this.steps = { ...steps };
   }
 
-  beginAttempt(): void {
-    this.#ids.clear();
+  onRun(isFirst: boolean): void {
+    if (isFirst) this.#counts.clear();
+    for (const counts of this.#counts.values()) counts.run = 0;
   }
 
-  beginRun(): void {
-    this.#replayedIds = new Map(this.#ids);
-    this.#positions.clear();
-    this.#waitCount = 0;
+  onFact({ type, kind, name, delayMs, wakeAtMs = 0 }: Fact, value: string): void {
+    if (type === FactType.COMPLETED && kind === CallKind.STEP)
+      this.steps[name] = parseResult(value);
+    if (type === FactType.STARTED && kind === CallKind.SLEEP)
+      this.sleeps[name] = delayMs ?? Math.max(0, wakeAtMs - Date.now());
   }
 
-  outcomes(): Promise<TaskResult[]> {
-    const types = this.submitted.map(({ type }) => type);
-    const results = resultsOf("child", types, this.#outcomes);
-    return Promise.resolve(results.map((one, index) => ({ ...one, id: `child-${index + 1}` })));
-  }
-
-  hasOpenChildren(): Promise<boolean> {
-    return Promise.resolve(false);
-  }
-
-  prepare(steps: Steps, child: SubmittedChild): PrepareChild {
-    const { type, data, options } = child;
-    return () => {
-      if (steps.workflow !== undefined) {
-        // An invoked child's ID is requested before its submission.
-        const ids: Record<string, string> = {};
-        const submit = ({ child: key }: { child: string }) =>
-          Promise.resolve({ id: (ids[key] ??= this.#add(child, undefined, key)) });
-        return steps.workflow.children.prepare(
-          { submit, existing: () => Promise.resolve([]), resumeChild: () => Promise.resolve() },
-          type,
-          data,
-          options,
-        );
-      }
-      stringifyField("data", data);
-      const id = this.#add(child, steps.run.functions.scope?.name);
-      return () => Promise.resolve({ id });
-    };
-  }
-
-  /** Returns the child's ID. */
-  #add(child: SubmittedChild, step: string | undefined, key = child.options.key): string {
-    const group = JSON.stringify([child.type, key ?? [step]]);
-    const position = key === undefined ? (this.#positions.get(group) ?? 0) + 1 : 0;
-    this.#positions.set(group, position);
-    const identity = `${group} ${position}`;
-    this.#types.set(identity, child.type);
-    const id = this.#replayedIds.get(identity) ?? `child-${this.submitted.push(child)}`;
-    this.#ids.set(identity, id);
-    return id;
-  }
-
-  /** As in a mesh, a replay does not see the children submitted after the wait. */
-  wait(log: StepLog, descendants: boolean): ChildrenWait<FinishedChildren> {
-    const name = `children:${(this.#waitCount += 1)}`;
-    return async (): Promise<Positioned<FinishedChildren>> => {
-      const marker = log.findMarker(name);
-      const types = [...this.#types.values()].slice(0, Number(marker?.value ?? Infinity));
-      const position = marker?.position ?? (await log.appendMarker(name, String(types.length)));
-      const furtherDescendants = descendants ? resultsOf("descendant", [], this.#descendants) : [];
-      return {
-        position,
-        value: summarizeChildren([
-          ...resultsOf("child", types, this.#outcomes),
-          ...furtherDescendants,
-        ]),
-      };
-    };
+  /** Counts an output. Returns false if it only repeats that of an earlier run. */
+  isNew(kind: string): boolean {
+    const scope = currentScope();
+    if (scope === undefined || scope.step !== undefined) return true;
+    const key = `${kind} ${scope.prefix}`;
+    const counts = this.#counts.get(key) ?? { attempt: 0, run: 0 };
+    this.#counts.set(key, counts);
+    if ((counts.run += 1) <= counts.attempt) return false;
+    counts.attempt = counts.run;
+    return true;
   }
 }
 
-function resultsOf(
-  idPrefix: string,
-  types: readonly string[],
-  outcomes: readonly Partial<TaskResult>[],
-): TaskResult[] {
-  const total = Math.max(types.length, outcomes.length);
-  return Array.from({ length: total }, (_, index): TaskResult => ({
-    id: `${idPrefix}-${index + 1}`,
-    type: types[index] ?? FAKE_TASK.type,
-    status: "completed",
-    result: null,
-    error: null,
-    ...outcomes[index],
-  }));
-}
-
-function summarizeChildren(all: readonly TaskResult[]): FinishedChildren {
-  const count = (status: TaskResult["status"]): number =>
-    all.filter((child) => child.status === status).length;
-  const counts = {
-    total: all.length,
-    completed: count("completed"),
-    dead: count("dead"),
-    cancelled: count("cancelled"),
-  };
-  return finishedChildren(counts, () => iterate(all));
-}
-
-function iterate(results: readonly TaskResult[]): AsyncIterable<TaskResult> {
-  return Readable.from(results);
+function reviveRunAt(key: string, value: unknown): unknown {
+  return key === "runAt" && typeof value === "string" ? new Date(value) : value;
 }
 
 /**
- * Runs one attempt of a handler and returns its result. As in a mesh, the data and result pass
- * through JSON, and the handler is replayed after each sleep or wait for an event.
+ * Runs one attempt of a handler and returns its result. As in a mesh, the data and result pass through JSON. The
+ * handler is replayed after each step and wait, so its code outside steps runs many times.
  *
- * @throws whatever the handler throws; TypeError for data or a result that the mesh would reject; an error
- *   named TaskSnoozed, with `snoozeMs`, if the handler snoozes
+ * @throws whatever the handler throws; TaskStoppedError if it breaks a rule of workflows; TypeError for data or a
+ *   result that the mesh would reject; an error named TaskSnoozed, with `snoozeMs`, if the handler snoozes
  */
 export async function runHandler<Data, Returned>(
   handler: Handler<Data, Returned>,
@@ -326,8 +206,7 @@ export async function runHandler<Data, Returned>(
 ): Promise<AsJson<Returned>> {
   const task = { ...FAKE_TASK, attempt: context.attempt, createdAt: new Date() };
   const run = (): unknown => handler({ ...task, data: jsonRoundTrip(data) as Data }, context);
-  const returned = await (runners.get(context)?.(run) ?? run());
-  const result = resultOf(returned);
+  const result = resultOf(await (runsByContext.get(context)?.attempt(run) ?? run()));
   if (result.kind === "result") return JSON.parse(result.json) as AsJson<Returned>;
   throw new TypeError(result.failure.error?.message);
 }

@@ -22,7 +22,12 @@ import {
   NonRetryableError,
   type TaskHandler,
 } from "../../worker/attempts/handler.js";
-import { workflow, workflowOptionsOf } from "../../worker/attempts/workflow/declaration.js";
+import {
+  type Declarable,
+  DECLARE,
+  workflow,
+  workflowOptionsOf,
+} from "../../worker/attempts/workflow/declaration.js";
 
 /** The task as its handler sees it. */
 export interface TaskOf<Data> extends HandledTask {
@@ -205,6 +210,8 @@ function withSchemas(handler: Handler, type: TaskTypes[string] | undefined): Tas
   return async (task, context) => {
     const data =
       dataSchema === undefined ? task.data : await validate("data", dataSchema, task.data);
+    // A schema may do I/O, which must not count as the handler's.
+    void (context as Declarable)[DECLARE]?.();
     const result = await handler({ ...task, data }, context);
     // Only validate here. The client that reads the result applies the schema's transforms.
     if (resultSchema !== undefined) await validateResult(resultSchema, result);

@@ -23,6 +23,7 @@ export {
   ChildFailedError,
   type ChildrenOptions,
   type ChildTask,
+  type EachOptions,
   type EventOptions,
   type FinishedChildren,
   type HandledTask,
@@ -36,10 +37,10 @@ export {
   StepTimeoutError,
   type TaskLog,
   type TaskResult,
+  TaskStoppedError,
   type WorkerMiddleware,
 } from "../../worker/attempts/handler.js";
 export { workflow, type WorkflowOptions } from "../../worker/attempts/workflow/declaration.js";
-export { ReplayDivergedError } from "../../worker/attempts/replay/calls.js";
-export { type ErrorClass, registerErrors } from "../../worker/attempts/steps/step-errors.js";
+export { type ErrorClass, registerErrors } from "../../worker/attempts/workflow/error-classes.js";
 export type { HandlerFields } from "../../contract/resources/submission.js";
 export * from "../../contract/task-types/index.js";

@@ -39,10 +39,7 @@ export class LaneWorker {
   readonly key: string;
   #lane: Lane & Capacity;
   readonly #onSignal = (signal: NodeJS.Signals): void => void this.#stopOnSignal(signal);
-  /** Suspended runs outlive the connection thread. Their wakes wait here for its replacement. */
-  readonly #unsentWakes: FromApplication[] = [];
   #link: MeshLink | undefined;
-  #isAttached = false;
   #id: string | undefined;
   #started: Promise<void> | undefined;
   #settleStart: { resolve(): void; reject(error: Error): void } | undefined;
@@ -117,7 +114,6 @@ export class LaneWorker {
     let hasExited = false;
     const send: MeshLink["send"] = (batch) => {
       if (!hasExited) port.postMessage(batch);
-      else if (this.#stopped === undefined) this.#forwardWakes(batch);
     };
     const runner = new HandlerRunner({
       ...this.#lane,
@@ -129,7 +125,6 @@ export class LaneWorker {
     const exited = new Promise<void>((resolve) => {
       this.#thread.join(threadLane, (cause) => {
         hasExited = true;
-        this.#isAttached = false;
         port.close();
         cell.leaseUntilMs = 0;
         runner.abandon();
@@ -156,8 +151,6 @@ export class LaneWorker {
       case "attached":
         this.#id = message.workerId;
         rememberMembers(this.#options.place.nodes, message.nodes);
-        this.#isAttached = true;
-        link.send(this.#unsentWakes.splice(0));
         this.#settleStart?.resolve();
         break;
       case "refused":
@@ -169,13 +162,6 @@ export class LaneWorker {
       default:
         link.runner.handleCommand(message);
     }
-  }
-
-  /** Passes the wakes that were meant for an exited thread to its replacement. */
-  #forwardWakes(batch: readonly FromApplication[]): void {
-    for (const message of batch) if (message.kind === "wake") this.#unsentWakes.push(message);
-    if (this.#isAttached && this.#unsentWakes.length > 0)
-      this.#link?.send(this.#unsentWakes.splice(0));
   }
 
   /** Restarts the thread only if it has worked before; otherwise `start()` could wait forever. */

@@ -28,7 +28,7 @@ import { decryptDefinition } from "../../security/encryption/decrypt.js";
 import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import { Executor, type ExecutorOptions } from "../attempts/executor/executor.js";
 import { Waiters } from "../attempts/executor/waiters.js";
-import { HandlerCalls, type MeshAccess, WakeSender } from "./handler-calls.js";
+import { HandlerCalls, type MeshAccess } from "./handler-calls.js";
 import { TimedLease, type TimedLeaseOptions } from "./lease.js";
 import {
   LogOutbox,
@@ -62,7 +62,7 @@ export class WorkerAgent {
   readonly #lease: TimedLease;
   /** Assigned tasks that still wait for the lease or for their definition. */
   readonly #awaiting: DefinitionQueue;
-  readonly #wakes: WakeSender;
+  readonly #calls: HandlerCalls;
   #channel: LeaderChannel | undefined;
   /** Assignments up to this index may have been revoked while this worker held no lease. */
   #staleThroughIndex = 0;
@@ -96,7 +96,7 @@ export class WorkerAgent {
       onReady: () => this.#startAwaiting(),
       handBack: (running) => this.#handBack(running, UNSTARTED),
     });
-    const calls = new HandlerCalls(options.mesh);
+    const calls = (this.#calls = new HandlerCalls(options.mesh));
     const onMemoryWait = oncePerEpisode(() =>
       options.logger.warn({}, "Redis is full, so tasks wait for memory"),
     );
@@ -115,6 +115,7 @@ export class WorkerAgent {
         if (request.kind === "memory") onMemoryWait();
         return calls.handle(assignment, request, signal);
       },
+      recordLate: (fact) => void calls.recordLate(fact),
       progress: (taskId, fence, percent = 0, data) =>
         this.#progress.add({ taskId, fence, percent, data }),
       line: (assignment, line) => {
@@ -122,8 +123,6 @@ export class WorkerAgent {
         this.#logs.add(assignment, line);
       },
     });
-    this.#wakes = new WakeSender((run, signal) => calls.wake(run, signal));
-    this.executor.onWake(this.#wakes);
     this.executor.aborts.onRemoved(() => this.#outbox.abortDelivered());
   }
 
@@ -143,7 +142,6 @@ export class WorkerAgent {
    * also hands back the tasks that are still in flight. The worker must have announced that it is draining.
    */
   async stop(graceMs: number, { awaitsAssignments = false } = {}): Promise<void> {
-    this.#wakes.beginStop();
     await this.executor.stop(graceMs);
     this.#handBackAwaiting("the node is stopping");
     const deadlineMs = this.#options.monotonicMs() + STOP_ACK_TIMEOUT_MS;
@@ -156,7 +154,6 @@ export class WorkerAgent {
       if (!this.#isMeshUnreachable) await this.#onUnassigned.wait(remainingMs());
       await this.#outbox.waitUntilAcknowledged(remainingMs());
     }
-    this.#wakes.stop();
     this.#awaiting.stop();
     this.#lease.stop();
     this.#progress.stop();
@@ -374,7 +371,7 @@ export class WorkerAgent {
       attempt: assignment.attempt,
       maxAttempts: assignment.maxAttempts,
       backoff: assignment.backoff,
-      resumed: assignment.resumed,
+      resumed: assignment.resumed === true || !this.#calls.hasJournals,
       timeoutMs: definition.timeoutMs,
       traceparent: definition.traceparent,
       tracestate: definition.tracestate,

@@ -16,7 +16,6 @@ import type { TaskAssignment } from "./executor/attempt.js";
 import { type AbortReason, AttemptAborted } from "./handler.js";
 import { type AttemptResult, failureOf } from "./outcome.js";
 import { isLate } from "./start-deadline.js";
-import { observeTimers } from "./steps/timer-hook.js";
 import type { StopOrder } from "./stop-order.js";
 
 /** The context key of an attempt's `OpenSpans`. */
@@ -63,8 +62,6 @@ export function traceAttempt(
     if (outcome !== undefined) end(outcome, error);
   });
   return tracing.contexts.with(trace.setSpan(parent, span), async () => {
-    // Replay reads the handler's stack, and would mistake the frames of the context manager for a limiter.
-    await Promise.resolve();
     const result = await run();
     end(OUTCOMES[result.kind], result.kind === "failure" ? result.failure.error : undefined);
     return result;
@@ -140,10 +137,10 @@ class OpenSpans {
   }
 }
 
-/** The errors and the timers of a sampler or span processor must not count as the handler's. */
+/** The errors of a sampler or span processor must not count as the handler's. */
 function isolated<Value>(code: () => Value): Value | undefined {
   try {
-    return observeTimers(undefined, code);
+    return code();
   } catch {
     return undefined;
   }

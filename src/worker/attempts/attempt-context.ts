@@ -1,24 +1,12 @@
 // Builds the context passed to a handler. It enforces the limits on logs and progress in every kind of thread.
 import { HandlerRun, type RunAttempt } from "./handler-run.js";
-import {
-  type EventOptions,
-  type HandlerContext,
-  RetryAfterError,
-  type StepContext,
-  type StepOptions,
-} from "./handler.js";
-import {
-  LogRateLimiter,
-  LINES_PER_SECOND,
-  type LogLevel,
-  type LogLine,
-  logLine,
-} from "./log-line.js";
+import { type HandlerContext, RetryAfterError } from "./handler.js";
+import { LogRateLimiter, LINES_PER_SECOND, type LogLevel, logLine } from "./log-line.js";
 import { builtins } from "./builtins.js";
 import { type Progress, progressOf } from "./progress.js";
-import { observeTimers } from "./steps/timer-hook.js";
-import { never } from "./replay/run-state.js";
+import { durableCalls } from "./workflow/calls.js";
 import { type Declarable, DECLARE } from "./workflow/declaration.js";
+import { read, related } from "./workflow/requests.js";
 
 /** Minimum interval between progress reports, so that a handler cannot flood the node. */
 const PROGRESS_INTERVAL_MS = 200;
@@ -27,9 +15,6 @@ export interface AttemptContextOptions extends RunAttempt {
   /** Wall clock, milliseconds since the epoch. */
   readonly nowMs: () => number;
 }
-
-/** Maximum number of lines that a suspended run buffers for the attempt that continues it. */
-const MAX_BUFFERED_LINES = 100;
 
 /** Key of a context's signal getter. It is hidden, but reachable through proxies and prototypes. */
 const GET_SIGNAL = Symbol("signal");
@@ -59,8 +44,7 @@ const SIGNAL_DESCRIPTOR = {
 export class AttemptContext {
   readonly context: HandlerContext;
   readonly run: HandlerRun;
-  #options: AttemptContextOptions;
-  #bufferedLines: LogLine[] | undefined;
+  readonly #options: AttemptContextOptions;
   #logRateLimiter: LogRateLimiter | undefined;
   #isClosed = false;
   /** Monotonic, because the wall clock may change while the handler runs. */
@@ -70,18 +54,13 @@ export class AttemptContext {
   #hasWarnedOfProgress = false;
   #timer: NodeJS.Timeout | undefined;
 
-  /** @param onActivity called when the suspended run shows activity and its task must be woken */
-  constructor(
-    options: AttemptContextOptions,
-    observesTimers = false,
-    onActivity?: (context: AttemptContext) => void,
-  ) {
+  constructor(options: AttemptContextOptions) {
     this.#options = options;
-    const run = (this.run = new HandlerRun(options, observesTimers, {
-      interrupted: ({ kind }) => Object.assign(this.context, { isSuspended: kind !== "diverged" }),
-      onActivity: () => onActivity?.(this),
-    }));
-    this.context = withSignal(() => run.signal, {
+    const run = (this.run = new HandlerRun(options, () =>
+      Object.assign(this.context, { isSuspended: true }),
+    ));
+    const calls = durableCalls(() => run.workflow);
+    this.context = withSignal(() => options.stopOrder.signal, {
       fence: options.assignment.fence,
       attempt: options.assignment.attempt,
       maxAttempts: options.assignment.maxAttempts,
@@ -93,66 +72,15 @@ export class AttemptContext {
         warn: (message, fields) => this.#writeLine("warn", message, fields),
         error: (message, fields) => this.#writeLine("error", message, fields),
       },
-      progress: (value) => {
-        observeTimers(undefined, () => this.#reportProgress(value));
-      },
+      progress: (value) => this.#reportProgress(value),
       retryAfter: (ms, message) => {
         throw new RetryAfterError(ms, message);
       },
-      submit: (type, data, child) => {
-        const label = `submit "${type}"`;
-        return run.call(label, () =>
-          run.steps.request(label, () => run.children.prepare(type, data, child)),
-        );
-      },
-      invoke: (type, data, child) =>
-        run.call(`invoke "${type}"`, () =>
-          run.steps.invoke(run.mesh, type, child, () => run.children.prepare(type, data, child)),
-        ),
-      patched: (name) => run.steps.patched(name),
-      results: () =>
-        run.call("results", () =>
-          run.steps.request(
-            "results",
-            () => () => run.mesh.results(run.steps.workflow !== undefined),
-          ),
-        ),
-      iterateResults: () => run.mesh.related("dependencies", options.assignment.after.length),
-      step: <Result>(
-        name: string,
-        step: (context: StepContext) => Result,
-        stepOptions?: StepOptions<never>,
-      ) => run.call(`step ${name}`, () => run.steps.step(name, step, stepOptions)),
-      sleep: (name, ms) => run.call(`sleep ${name}`, () => run.steps.sleep(name, ms)),
-      waitForEvent: <Value>(name: string, wait?: EventOptions) =>
-        run.call(`event ${name}`, () => run.steps.waitForEvent<Value>(name, wait)),
-      waitForChildren: (wait) =>
-        run.call("children", () =>
-          run.steps.waitForChildren(wait, (descendants) => run.children.wait(descendants)),
-        ),
-      snooze: (ms) => run.steps.snooze(ms),
-      [DECLARE]: (defaults) => {
-        // A strict replay may hand its task back while it waits to start.
-        const start = (): Promise<void> | undefined =>
-          run.steps.run.isInterrupted ? never() : undefined;
-        return run.declareWorkflow(defaults)?.then(start) ?? start();
-      },
+      results: () => read(run.workflow, () => run.mesh.results()),
+      iterateResults: () => related(run.workflow, "dependencies", options.assignment.after.length),
+      [DECLARE]: (defaults) => run.declare(defaults),
+      ...calls,
     });
-  }
-
-  /** The options of the run's current attempt. */
-  get options(): AttemptContextOptions {
-    return this.#options;
-  }
-
-  /** Moves a suspended run to a new attempt. Returns false if the task has moved on without it. */
-  async continueIn(options: AttemptContextOptions): Promise<boolean> {
-    if (!(await this.run.continueIn(options))) return false;
-    this.#options = options;
-    this.#isClosed = false;
-    Object.assign(this.context, { fence: options.assignment.fence, isSuspended: false });
-    for (const line of this.#bufferedLines?.splice(0) ?? []) options.listener.line(line);
-    return true;
   }
 
   /** Called when the handler has finished. Flushes throttled progress and the count of dropped lines. */
@@ -171,12 +99,6 @@ export class AttemptContext {
   }
 
   #writeLine(level: LogLevel, message: string, fields: unknown): void {
-    if (
-      this.#isClosed &&
-      this.context.isSuspended &&
-      (this.#bufferedLines ??= []).length < MAX_BUFFERED_LINES
-    )
-      this.#bufferedLines.push(logLine(this.#options.nowMs(), level, message, fields));
     if (this.#isMuted()) return;
     const nowMs = this.#options.nowMs();
     this.#logRateLimiter ??= new LogRateLimiter();
@@ -195,8 +117,7 @@ export class AttemptContext {
   #reportProgress(value: unknown): void {
     if (this.#isMuted()) return;
     // The mesh has kept the later progress of the suspended run.
-    if (this.run.usedSteps?.workflow?.isReplaying === true && this.run.mesh.followsSuspension)
-      return;
+    if (this.run.usedWorkflow?.isReplaying === true) return;
     const progress = progressOf(value);
     if (progress.kind === "invalid") {
       if (!this.#hasWarnedOfProgress) this.#writeLine("warn", progress.warning, undefined);

@@ -42,8 +42,11 @@ const nextTick = runInThisContext("process.nextTick") as (callback: () => void) 
 const enqueueMicrotask = runInThisContext("queueMicrotask") as typeof queueMicrotask;
 
 /** A tick that a microtask requests runs once the microtask queue is empty. */
-export function afterMicrotasks(callback: () => void): void {
-  enqueueMicrotask(() => nextTick(callback));
+export function afterMicrotasks(callback: () => void, onQueued?: () => void): void {
+  enqueueMicrotask(() => {
+    onQueued?.();
+    nextTick(callback);
+  });
 }
 
 // The machine's monotonic clock, shared by all its threads and processes. In contrast, performance.now() has a

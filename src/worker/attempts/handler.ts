@@ -67,15 +67,14 @@ export interface HandlerContext {
   readonly retryAfter: (ms: number, message?: string) => never;
   /**
    * Submits a child task in the same trace and resolves once it is stored durably. Retries do not
-   * create duplicates: a child is identified by its `key`, or else by its type and data. A plain
-   * handler falls back on the position among the children of that type.
+   * create duplicates: a child is identified by its type and `key`, or else by its type and data.
    *
-   * @throws MeshRequestError if the mesh rejects the task, or stays unreachable for a plain handler
+   * @throws MeshRequestError if the mesh rejects the task
    */
   readonly submit: (type: string, data?: unknown, options?: ChildOptions) => Promise<ChildTask>;
   /**
-   * In a `workflow`: submits a child like `submit`, and returns its result. The task holds no slot while it
-   * waits, and the outcome is stored like that of a step. A rollback cancels the child if it is unfinished.
+   * Submits a child like `submit`, and returns its result. The task holds no slot while it waits, and the
+   * outcome is stored like that of a step.
    *
    * @throws ChildFailedError if the child is dead or cancelled
    */
@@ -88,34 +87,43 @@ export interface HandlerContext {
   /**
    * Returns the results of the tasks in `after`, in order, up to 64 MiB of JSON in total.
    *
-   * @throws MeshRequestError if the results remain unavailable
+   * @throws MeshRequestError if the worker's token may not read them
    */
   readonly results: () => Promise<readonly AwaitedResult[]>;
   /** Iterates over the results of the tasks in `after`, in order, without a size limit. */
   readonly iterateResults: () => AsyncIterable<TaskResult>;
   /**
    * Runs `run` and stores its result durably. Later runs of the task return the stored result
-   * instead. A step that is interrupted runs again. In a `workflow`, a step retries itself, and in
-   * a plain handler it runs again if its error fails the attempt. Later runs get a copy of a caught
-   * error; see `registerErrors`.
-   * With options, even `{}`, `run` gets a `StepContext`.
-   *
-   * @throws NonRetryableError if a plain handler has already used the name in this run, or a limit is exceeded
+   * instead. A step that is interrupted runs again, with the same idempotency key. It retries itself,
+   * and throws only its final error. Later runs get a copy of that error; see `registerErrors`.
    */
-  readonly step: {
-    <Result>(name: string, run: () => Result): Promise<AsJson<Awaited<Result>>>;
-    // Without the default, a named undo would be checked before `Result` has been inferred.
-    <Result = never>(
-      name: string,
-      run: (step: StepContext) => Result,
-      options: StepOptions<AsJson<Awaited<NoInfer<Result>>>>,
-    ): Promise<AsJson<Awaited<Result>>>;
-  };
+  // Without the default, a named undo would be checked before `Result` has been inferred.
+  readonly step: <Result = never>(
+    name: string,
+    run: (step: StepContext) => Result,
+    options?: StepOptions<AsJson<Awaited<NoInfer<Result>>>>,
+  ) => Promise<AsJson<Awaited<Result>>>;
+  /**
+   * Calls `run` for each item, and returns the results in order. The calls of each item are named after its key, so
+   * they can share names. Every item runs, even if one fails.
+   *
+   * @throws the error of the first item in the list that has failed
+   */
+  readonly each: <Item, Result>(
+    name: string,
+    items: Iterable<Item>,
+    options: EachOptions<Item>,
+    run: (item: Item, index: number) => Result,
+  ) => Promise<Awaited<Result>[]>;
+  /** The current time. It is stored, so every replay gets the same. */
+  readonly now: () => Promise<Date>;
   /**
    * Suspends the task for `ms` milliseconds, without holding a slot or using an attempt. The
    * handler then runs again from the top, and this call returns immediately.
    */
   readonly sleep: (name: string, ms: number) => Promise<void>;
+  /** Like `sleep`, until a time by the mesh's clock. Call it even if that time has passed. */
+  readonly sleepUntil: (name: string, date: Date) => Promise<void>;
   /** Suspends the task until the event arrives. Returns its value, or undefined after a timeout. */
   readonly waitForEvent: {
     <Value = unknown>(name: string): Promise<Value>;
@@ -130,8 +138,8 @@ export interface HandlerContext {
   readonly snooze: (ms: number) => never;
 }
 
-/** What the function of a step, or an undo, receives. It is also its own `signal`. */
-export interface StepContext extends AbortSignal {
+/** What the function of a step, or an undo, receives. */
+export interface StepContext {
   /** Aborted at the step's timeout and when the attempt ends. */
   readonly signal: AbortSignal;
   /**
@@ -142,24 +150,36 @@ export interface StepContext extends AbortSignal {
 }
 
 export interface InvokeOptions<Result = unknown> extends ChildOptions {
-  /** Reverts the work of a child that has completed, as the `undo` of a step does. Not with `uniqueKey`. */
+  /** Reverts the work of a child that has completed, as the `undo` of a step does. No function with `uniqueKey`. */
   readonly undo?: StepOptions<Result>["undo"];
+  /** Nothing is undone once the child has started. */
+  readonly final?: boolean | undefined;
+}
+
+export interface EachOptions<Item> {
+  /** Returns what identifies the item in every replay, such as its ID. Keys must be unique. */
+  readonly key: (item: Item) => string | number;
+  /** How many items run at a time. Default: 1. */
+  readonly concurrency?: number | undefined;
 }
 
 export interface StepOptions<Result = unknown> {
   /**
-   * In a `workflow`: reverts the step if the task finally fails, is cancelled or passes its deadline. Undos run
-   * in reverse order, as durable steps with the options of their steps.
+   * Reverts the step if the task finally fails, is cancelled or passes its deadline. Undos run in reverse order, as
+   * durable steps with the options of their steps. `"none"` declares that there is nothing to revert. After a step
+   * with an undo, each step needs `undo` or `final`.
    */
-  readonly undo?: ((result: Result, step: StepContext) => unknown) | undefined;
+  readonly undo?: ((result: Result, step: StepContext) => unknown) | "none" | undefined;
+  /** The step cannot be reverted, so nothing is undone once it has started. */
+  readonly final?: boolean | undefined;
   /** Limits each call of the function, which then fails with a `StepTimeoutError`. Default: no limit. */
   readonly timeoutMs?: number | undefined;
   /**
    * How often the function is called before the handler gets its error. If the handler does not catch
-   * that error, the task is dead. Default: the task's `maxAttempts`, which the steps of a plain handler share.
+   * that error, the task is dead. Default: the task's `maxAttempts`.
    */
   readonly maxAttempts?: number | undefined;
-  /** The wait between those calls. Default: the task's backoff in a workflow, or else exponential, from 1 s up to an hour. */
+  /** The wait between those calls. Default: the task's backoff. */
   readonly backoff?:
     | {
         readonly type?: "exponential" | "fixed" | undefined;
@@ -270,6 +290,23 @@ export class StepTimeoutError extends Error {
   override readonly name = "StepTimeoutError";
 }
 
+/**
+ * The task cannot safely continue or roll back. The message has the remedy. A handler cannot catch it, but middleware
+ * sees it, and `runHandler` rejects with it.
+ */
+export class TaskStoppedError extends Error {
+  override readonly name = "TaskStoppedError";
+}
+
+/** Thrown by `ctx.snooze` to stop the handler. */
+export class TaskSnoozed extends Error {
+  override readonly name = "TaskSnoozed";
+
+  constructor(readonly snoozeMs: number) {
+    super(`the task is snoozed for ${snoozeMs} ms`);
+  }
+}
+
 /** The child of `ctx.invoke` has not completed. If the handler does not catch this, its task is dead. */
 export class ChildFailedError extends Error {
   override readonly name = "ChildFailedError";
@@ -328,6 +365,7 @@ shareErrorIdentity({
   NonRetryableError,
   RetryAfterError,
   StepTimeoutError,
+  TaskStoppedError,
   ChildFailedError,
   MeshRequestError,
   AttemptAborted,

@@ -221,7 +221,7 @@ function scalarText(value: unknown): string {
 }
 
 /** Also reads getters, which may throw. */
-export function propertyOf(value: unknown, key: string | number): unknown {
+export function propertyOf(value: unknown, key: PropertyKey): unknown {
   const isObject = typeof value === "object" && value !== null;
   return isObject ? tryRead(() => Reflect.get(value, key)) : undefined;
 }

@@ -3,7 +3,7 @@
 export const RUNTIME: "node" | "bun" | "deno" =
   (["bun", "deno"] as const).find((name) => name in process.versions) ?? "node";
 
-/** In an older Bun, imported timer functions cannot be wrapped, so a replay could change the winner of a race. */
+/** Replay depends on the order of microtasks and ticks, which is tested from this version on. */
 const MIN_BUN_VERSION = "1.5";
 
 /** @throws Error if a worker is not safe on this runtime */

@@ -38,8 +38,6 @@ export interface AttemptRunnerOptions {
 
 export interface RunOptions extends Pick<RunHandlerOptions, "middleware" | "around"> {
   readonly handler: TaskHandler;
-  /** Called when the suspended run wakes its task. */
-  readonly onWake?: () => void;
 }
 
 /** Calls `run` once, in the context that the handler needs. A rejection fails the attempt. */
@@ -161,7 +159,7 @@ export class AttemptRunner {
   #run(
     { number, assignment }: Assign,
     stopOrder: StopOrder,
-    { handler, middleware, around, onWake }: RunOptions,
+    { handler, middleware, around }: RunOptions,
   ): Promise<AttemptResult> {
     const { outbox } = this.#options;
     return runHandler({
@@ -179,10 +177,7 @@ export class AttemptRunner {
             outbox.add({ kind: "request", number, requestId, request }),
           ),
       },
-      wake: (taskId, fence, event) => {
-        if (event === undefined) onWake?.();
-        outbox.add({ kind: "wake", run: { taskId, fence, event } });
-      },
+      recordLate: (fact) => outbox.add({ kind: "lateFact", fact }),
     });
   }
 }

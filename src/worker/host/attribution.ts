@@ -8,13 +8,8 @@ import type { SharedCell } from "../protocol/shared-cell.js";
 /** Code that blocks the event loop for longer than this is reported. */
 const BLOCKED_THRESHOLD_MS = 200;
 
-/** The attempt that a run belongs to. It changes when a suspended run is continued. */
-export interface RunOwner {
-  number: AttemptNumber;
-}
-
 export class Attribution {
-  readonly #storage = new AsyncLocalStorage<RunOwner>();
+  readonly #storage = new AsyncLocalStorage<AttemptNumber>();
   readonly #cell: SharedCell | undefined;
   readonly #onBlocked: (number: AttemptNumber, durationMs: number) => void;
   /** The stack of enclosing attempts. Callbacks can nest, as when an emitter calls its listeners. */
@@ -38,13 +33,13 @@ export class Attribution {
 
   /** The attempt that the calling code belongs to, or 0. */
   get current(): AttemptNumber {
-    return this.#storage.getStore()?.number ?? 0;
+    return this.#storage.getStore() ?? 0;
   }
 
   /** Runs an attempt's code. Asynchronous work that it starts is attributed to the same attempt. */
-  run<Result>(owner: RunOwner, code: () => Result): Result {
-    return this.#storage.run(owner, () => {
-      this.#enter(owner.number);
+  run<Result>(number: AttemptNumber, code: () => Result): Result {
+    return this.#storage.run(number, () => {
+      this.#enter(number);
       try {
         return code();
       } finally {

@@ -8,12 +8,10 @@ import { BatchSender } from "../protocol/batch-sender.js";
 import type { Assign, AttemptNumber, FromHost, HostChannel, ToHost } from "../protocol/messages.js";
 import type { SharedCell } from "../protocol/shared-cell.js";
 import { AttemptRunner } from "./attempt-runner.js";
-import { Attribution, type RunOwner } from "./attribution.js";
+import { Attribution } from "./attribution.js";
 
 /** After starting handlers for this long, the host reads its messages: some may cancel waiting attempts. */
 const START_SLICE_MS = 10;
-/** Beyond this number, output of the oldest runs is attributed to the attempt that suspended them. */
-const MAX_WOKEN_RUNS = 10_000;
 /** Turns of the event loop to wait for a grant that has arrived but has not been read. */
 const GRANT_READ_TURNS = 2;
 /** Why attempts are handed back when the lease has expired. */
@@ -34,8 +32,6 @@ export class HandlerHost {
   readonly #outbox: BatchSender<FromHost>;
   readonly #attribution: Attribution;
   readonly #runner: AttemptRunner;
-  /** The owners of the runs that have woken their task, by task ID. */
-  readonly #wokenOwners = new IsolatedMap<string, RunOwner>();
   /** If the node stalls or exits, the leader reassigns the attempts after this time. */
   #leaseUntilMs = Number.NEGATIVE_INFINITY;
   #stopLeaseTimer: (() => void) | undefined;
@@ -99,7 +95,7 @@ export class HandlerHost {
     switch (message.kind) {
       case "cancel":
         // The signal's listeners are the attempt's own code.
-        this.#attribution.run({ number: message.number }, () => this.#runner.handle(message));
+        this.#attribution.run(message.number, () => this.#runner.handle(message));
         break;
       case "grant":
         this.#extendLease(message.untilMs);
@@ -173,22 +169,10 @@ export class HandlerHost {
       return;
     }
     this.#runner.start(assign, (run) => {
-      const { taskId } = assignment;
-      const owner = this.#wokenOwners.get(taskId) ?? { number };
-      owner.number = number;
       const { handler, middleware } = taskType;
       const around = this.#options.around?.();
-      const onWake = (): void => this.#recordWoken(taskId, owner);
-      return this.#attribution.run(owner, () => run({ handler, middleware, around, onWake }));
+      return this.#attribution.run(number, () => run({ handler, middleware, around }));
     });
-  }
-
-  #recordWoken(taskId: string, owner: RunOwner): void {
-    this.#wokenOwners.set(taskId, owner);
-    for (const oldest of this.#wokenOwners.keys()) {
-      if (this.#wokenOwners.size <= MAX_WOKEN_RUNS) break;
-      this.#wokenOwners.delete(oldest);
-    }
   }
 
   #abortAll(reason: AbortReason, description: string): void {

@@ -1,16 +1,11 @@
 // The supervising side of the host protocol. Tracks the attempts that one host was given and has not reported.
 import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
 import type { AttemptHost, AttemptListener, TaskAssignment } from "../attempts/executor/attempt.js";
-import {
-  type PlacedAttempt,
-  PlaceEvents,
-  type SuspendedRun,
-} from "../attempts/executor/handler-place.js";
+import type { PlacedAttempt, PlaceEvents } from "../attempts/executor/handler-place.js";
 import { ABORTED_RESPONSE } from "../attempts/mesh-requests.js";
 import type { AttemptResult } from "../attempts/outcome.js";
 import type { AttemptCommand, AttemptEvent, AttemptNumber } from "./messages.js";
 import type { SharedCell } from "./shared-cell.js";
-import { wakeEventOf } from "../../contract/input/request-limits.js";
 
 export interface HostedAttempt {
   readonly assignment: TaskAssignment;
@@ -24,26 +19,16 @@ export class HostedAttempts implements AttemptHost {
   /** Oldest first. */
   readonly open = new HighChurnMap<AttemptNumber, HostedAttempt>();
   readonly #send: (command: AttemptCommand) => void;
-  readonly #suspended: RecentSuspensions | undefined;
   /** One callback for each recall that the host has not acknowledged, oldest first. */
   readonly #onRecalled: (() => void)[] = [];
   #lastNumber: AttemptNumber = 0;
   #sentPermitMs = Number.POSITIVE_INFINITY;
 
-  /**
-   * @param supervisorEvents undefined if the host is the application, which this thread cannot outlive. No one
-   *   could replay its suspended runs, so they are not tracked.
-   * @param cell without shared memory, a recall takes effect only when the host reads it
-   */
-  constructor(
-    send: (command: AttemptCommand) => void,
-    supervisorEvents: PlaceEvents | undefined,
-    cell?: SharedCell,
-  ) {
+  /** @param cell without shared memory, a recall takes effect only when the host reads it */
+  constructor(send: (command: AttemptCommand) => void, events: PlaceEvents, cell?: SharedCell) {
     this.cell = cell;
     this.#send = send;
-    this.events = supervisorEvents ?? new PlaceEvents();
-    this.#suspended = supervisorEvents && new RecentSuspensions();
+    this.events = events;
   }
 
   get lastNumber(): AttemptNumber {
@@ -53,7 +38,6 @@ export class HostedAttempts implements AttemptHost {
   run({ assignment, stopOrder, listener }: PlacedAttempt): Promise<AttemptResult> {
     this.#lastNumber += 1;
     const number = this.#lastNumber;
-    this.#suspended?.delete(assignment.taskId);
     return new Promise((settle) => {
       this.open.set(number, { assignment, listener, settle });
       listener.hosted?.(this, number);
@@ -94,8 +78,8 @@ export class HostedAttempts implements AttemptHost {
   }
 
   handle(event: AttemptEvent): void {
-    if (event.kind === "wake") {
-      this.events.emit("woke", event.run);
+    if (event.kind === "lateFact") {
+      this.events.emit("lateFact", event.fact);
       return;
     }
     if (event.kind === "recalled") {
@@ -130,69 +114,18 @@ export class HostedAttempts implements AttemptHost {
         this.open.delete(event.number);
         if (event.ran !== undefined)
           attempt.listener.ran?.(event.ran.startedAtMs, event.ran.tookMs);
-        if (isResumable(event.result, attempt.assignment.fence))
-          this.#suspended?.add(attempt.assignment, performance.now());
         attempt.settle(event.result);
         break;
     }
   }
 
-  /**
-   * Called when the host has exited. Settles its open attempts, and replays its recently suspended runs.
-   * @param culpritId the task that caused the exit. It is not replayed, because that would cause a crash loop.
-   */
-  hostExited(
-    resultOf: (number: AttemptNumber) => AttemptResult | undefined,
-    culpritId: string | undefined,
-  ): void {
-    if (culpritId !== undefined) this.#suspended?.delete(culpritId);
+  /** Called when the host has exited. Settles its open attempts. */
+  hostExited(resultOf: (number: AttemptNumber) => AttemptResult | undefined): void {
     for (const [number, { settle }] of [...this.open]) {
       this.open.delete(number);
       const result = resultOf(number);
       if (result !== undefined) settle(result);
     }
     for (const done of this.#onRecalled.splice(0)) done();
-    const runs = this.#suspended?.takeAll(performance.now()) ?? [];
-    if (runs.length > 0) this.events.emit("lost", runs);
-  }
-}
-
-// Tracks the runs that a host suspended so recently that they may still be waiting for native timers or I/O.
-
-const RECENT_MS = 60_000;
-/** Beyond this number the oldest runs are forgotten early. */
-export const MAX_RECENT_SUSPENSIONS = 50_000;
-
-/** Whether the attempt with this fence left a run that a later attempt can continue. */
-export function isResumable(result: AttemptResult, fence: number): boolean {
-  return result.kind === "suspended" && result.suspension.events.includes(wakeEventOf(fence));
-}
-
-export class RecentSuspensions {
-  /** By task ID, oldest first. */
-  readonly #runs = new Map<string, SuspendedRun & { readonly atMs: number }>();
-
-  add({ taskId, fence }: SuspendedRun, nowMs: number): void {
-    this.#runs.delete(taskId);
-    this.#runs.set(taskId, { taskId, fence, atMs: nowMs });
-    this.#prune(nowMs);
-  }
-
-  delete(taskId: string): void {
-    if (this.#runs.size > 0) this.#runs.delete(taskId);
-  }
-
-  takeAll(nowMs: number): SuspendedRun[] {
-    this.#prune(nowMs);
-    const runs = Array.from(this.#runs.values(), ({ taskId, fence }) => ({ taskId, fence }));
-    this.#runs.clear();
-    return runs;
-  }
-
-  #prune(nowMs: number): void {
-    for (const { taskId, atMs } of this.#runs.values()) {
-      if (this.#runs.size <= MAX_RECENT_SUSPENSIONS && nowMs - atMs <= RECENT_MS) return;
-      this.#runs.delete(taskId);
-    }
   }
 }

@@ -10,7 +10,7 @@
 //   from host  report                   the outcome; one for each assign that was not recalled
 //   from host  request                  a handler's request to the mesh
 //   to host    response                 the mesh's response to that request
-//   from host  wake                     a suspended run needs its task back
+//   from host  lateFact                 a suspended run has continued, which stops its task
 //   to host    drain                    handlers hand their tasks back before their next step
 //
 //   from host  hello | load-failed      the user's module has loaded, or has failed to load
@@ -27,7 +27,7 @@ import type { AbortReason } from "../attempts/handler.js";
 import type { LogLine } from "../attempts/log-line.js";
 import type { MeshResponse, MeshRequest, RequestId } from "../attempts/mesh-requests.js";
 import type { AttemptResult } from "../attempts/outcome.js";
-import type { SuspendedRun } from "../attempts/executor/handler-place.js";
+import type { LateFact } from "../attempts/executor/handler-place.js";
 
 /** Identifies an attempt within one host, counting from 1 in assignment order. 0 means no attempt. */
 export type AttemptNumber = number;
@@ -103,7 +103,7 @@ export type AttemptEvent =
       readonly ran?: { readonly startedAtMs: number; readonly tookMs: number } | undefined;
     }
   | { readonly kind: "recalled" }
-  | { readonly kind: "wake"; readonly run: SuspendedRun };
+  | { readonly kind: "lateFact"; readonly fact: LateFact };
 
 export type FromHost =
   | AttemptEvent

@@ -1,9 +1,9 @@
 // Detects, from another thread, that the handlers' event loop is blocked, and hands back the attempts that have
 // not started there.
 import type { TaskAssignment } from "../attempts/executor/attempt.js";
-import type {
-  HandlerPlace,
-  PlacedAttempt,
+import {
+  type HandlerPlace,
+  type PlacedAttempt,
   PlaceEvents,
 } from "../attempts/executor/handler-place.js";
 import { type AttemptResult, handedBack } from "../attempts/outcome.js";
@@ -40,10 +40,10 @@ export class WatchedAttempts<Message> extends HostedAttempts implements HandlerP
   constructor(
     send: (batch: readonly (AttemptCommand | Ping | Message)[]) => void,
     cell: SharedCell | undefined,
-    supervisorEvents?: PlaceEvents,
+    events = new PlaceEvents(),
   ) {
     const outbox = new BatchSender(send);
-    super((command) => outbox.add(command), supervisorEvents, cell);
+    super((command) => outbox.add(command), events, cell);
     this.#outbox = outbox;
   }
 

@@ -262,7 +262,7 @@ export class HostInstance {
     }
     const reason = `its handler host exited while loading it: ${verdict.description}`;
     this.#settleLoad?.reject(new UserModuleError("failed_to_load", userModule, reason));
-    this.attempts.hostExited((number) => verdict.results.get(number), verdict.culprit?.taskId);
+    this.attempts.hostExited((number) => verdict.results.get(number));
     this.#listener.onExit(verdict);
   }
 }

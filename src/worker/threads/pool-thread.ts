@@ -10,7 +10,7 @@ import {
   failureOf,
   handedBack,
 } from "../attempts/outcome.js";
-import { HostedAttempts, isResumable } from "../protocol/hosted-attempts.js";
+import { HostedAttempts } from "../protocol/hosted-attempts.js";
 import type {
   AttemptEvent,
   CrashReport,
@@ -44,8 +44,6 @@ export class PoolThread {
   /** Cancels the idle timeout, or the grace period of an aborted handler. */
   #stopTimer: (() => void) | undefined;
   #isRetired = false;
-  /** A suspended run may wake at any time, so such a thread is never terminated for being idle. */
-  #hasSuspendedRuns = false;
   #hasStarted = false;
   /** Set if code that another attempt left behind is terminating the thread. */
   #crashReport: CrashReport | undefined;
@@ -61,7 +59,7 @@ export class PoolThread {
     );
     this.#exited = this.#carrier.exited.then((exit) => {
       this.#retire();
-      this.#attempts.hostExited(() => this.#resultOf(exit), this.#crashReport?.taskId);
+      this.#attempts.hostExited(() => this.#resultOf(exit));
     });
     this.#attempts = new HostedAttempts(
       (command) => {
@@ -78,8 +76,7 @@ export class PoolThread {
     this.#hasStarted = false;
     const result = await this.#attempts.run(attempt);
     this.#stopTimer?.();
-    this.#hasSuspendedRuns ||= isResumable(result, attempt.assignment.fence);
-    if (!this.#hasSuspendedRuns && !this.#isRetired) this.#terminateAfter(IDLE_TIMEOUT_MS);
+    if (!this.#isRetired) this.#terminateAfter(IDLE_TIMEOUT_MS);
     return result;
   }
 

@@ -7,11 +7,7 @@ import {
   PlaceEvents,
 } from "../attempts/executor/handler-place.js";
 import { type AttemptResult, failureOf } from "../attempts/outcome.js";
-import { isResumable } from "../protocol/hosted-attempts.js";
 import { PoolThread, type PoolThreadOptions } from "./pool-thread.js";
-
-/** Beyond this number, the oldest tasks may be replayed in another thread. */
-const MAX_PINNED_TASKS = 10_000;
 
 export interface ThreadPoolOptions extends PoolThreadOptions {
   /** The maximum number of handlers running in threads at once. */
@@ -26,8 +22,6 @@ export class ThreadPool implements HandlerPlace {
   /** The threads that have the newest code. The others exit after their attempt. */
   readonly #currentThreads = new Set<PoolThread>();
   readonly #busyThreads = new Set<PoolThread>();
-  /** By task ID, the thread in which a suspended run has woken its task. */
-  readonly #pinnedThreads = new Map<string, PoolThread>();
 
   constructor(options: ThreadPoolOptions) {
     this.#options = options;
@@ -37,28 +31,21 @@ export class ThreadPool implements HandlerPlace {
     return this.#busyThreads.size < this.#options.maxThreads;
   }
 
-  mustWait(taskId: string): boolean {
-    const thread = this.#pinnedThread(taskId);
-    return thread !== undefined && this.#busyThreads.has(thread);
-  }
-
   drain(): void {
     for (const thread of this.#busyThreads) thread.drain();
   }
 
   /** Never rejects. The thread stays busy until the handler has returned, or the thread has exited. */
   async run(attempt: PlacedAttempt): Promise<AttemptResult> {
-    const { taskId, fence } = attempt.assignment;
     let thread: PoolThread;
     try {
-      thread = this.#pinnedThread(taskId) ?? this.#idleThread() ?? this.#startThread();
+      thread = this.#idleThread() ?? this.#startThread();
     } catch (error) {
       return { kind: "failure", failure: failureOf(error) };
     }
     this.#busyThreads.add(thread);
     const result = await thread.run(attempt);
     this.#busyThreads.delete(thread);
-    if (!isResumable(result, fence)) this.#pinnedThreads.delete(taskId);
     if (!this.#currentThreads.has(thread)) void thread.terminate();
     this.events.emit("changed");
     return result;
@@ -78,11 +65,6 @@ export class ThreadPool implements HandlerPlace {
     await Promise.all(Array.from(this.#currentThreads, (thread) => thread.terminate()));
   }
 
-  #pinnedThread(taskId: string): PoolThread | undefined {
-    const thread = this.#pinnedThreads.get(taskId);
-    return thread !== undefined && this.#currentThreads.has(thread) ? thread : undefined;
-  }
-
   #idleThread(): PoolThread | undefined {
     for (const thread of this.#currentThreads) if (!this.#busyThreads.has(thread)) return thread;
     return undefined;
@@ -92,15 +74,7 @@ export class ThreadPool implements HandlerPlace {
     const thread: PoolThread = new PoolThread(this.#options, () =>
       this.#currentThreads.delete(thread),
     );
-    thread.events.on("lost", (runs) => this.events.emit("lost", runs));
-    thread.events.on("woke", (run) => {
-      this.#pinnedThreads.set(run.taskId, thread);
-      for (const oldest of this.#pinnedThreads.keys()) {
-        if (this.#pinnedThreads.size <= MAX_PINNED_TASKS) break;
-        this.#pinnedThreads.delete(oldest);
-      }
-      this.events.emit("woke", run);
-    });
+    thread.events.on("lateFact", (fact) => this.events.emit("lateFact", fact));
     this.#currentThreads.add(thread);
     return thread;
   }

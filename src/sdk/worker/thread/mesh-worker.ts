@@ -408,15 +408,12 @@ export class MeshWorker {
         failed: (assignment, result) => this.#logFailure(assignment, result),
       },
       mesh: {
-        outage: this.#outage,
-        get: (request, signal) => this.#openClient().get(request, signal),
         submit: (request, signal) => this.#openClient().submit(request, signal),
         recordSteps: (request) => this.#openClient().recordSteps(request),
-        sendEvent: (request) => this.#openClient().call("sendEvent", request),
-        cancel: (request) => this.#openClient().call("cancelTask", request),
-        retry: (request) => this.#openClient().call("retryTask", request),
-        listSteps: (request, signal) =>
-          this.#openClient().call("listTaskSteps", request, { signal }),
+        syncWorkflow: (request, signal) =>
+          this.#openClient().call("syncWorkflow", request, { signal }),
+        listKnownChildren: (request, signal) =>
+          this.#openClient().call("listKnownChildren", request, { signal }),
         listResults: (request, signal) =>
           this.#openClient().call("listTaskResults", request, { signal }),
       },

@@ -10,7 +10,7 @@ import {
   type HandlerOutput,
   type TaskAssignment,
 } from "./attempt.js";
-import type { HandlerPlace, SendWake, WakeListener } from "./handler-place.js";
+import type { HandlerPlace, LateFact } from "./handler-place.js";
 import type { RegisteredType, HandlerRegistry } from "./handler-registry.js";
 import type { AbortReason } from "../handler.js";
 import { Waiters } from "./waiters.js";
@@ -47,9 +47,6 @@ export class Executor {
     () => this.#returnPrefetched(),
   );
   #slots: number;
-  readonly #wake: SendWake = (taskId, fence, event) =>
-    this.#wakeListener?.onWake({ taskId, fence, event });
-  #wakeListener: WakeListener | undefined;
   #permitUntilMs = Number.POSITIVE_INFINITY;
   #completed = 0;
   #failed = 0;
@@ -72,8 +69,7 @@ export class Executor {
     };
     for (const { events } of Object.values(options.places)) {
       events.on("changed", () => this.#handlePlaceChange());
-      events.on("woke", (run) => this.#wakeListener?.onWake(run));
-      events.on("lost", (runs) => this.#wakeListener?.onLost(runs));
+      events.on("lateFact", (fact) => options.recordLate?.(fact));
     }
   }
 
@@ -86,11 +82,6 @@ export class Executor {
   resize(slots: number): void {
     this.#slots = slots;
     this.#schedule();
-  }
-
-  /** Sets the one listener for suspended runs, in this thread and in every place. */
-  onWake(listener: WakeListener): void {
-    this.#wakeListener = listener;
   }
 
   /**
@@ -261,7 +252,7 @@ export class Executor {
         throw new Error(`no handler for ${assignment.type}: it was accepted without one`);
       }
       const place = this.#placeOf(taskType);
-      if (place?.hasFreeSlot === false || place?.mustWait?.(taskId) === true) continue;
+      if (place?.hasFreeSlot === false) continue;
       if (isLate(assignment)) {
         this.#returnPrefetched();
         continue;
@@ -308,7 +299,7 @@ export class Executor {
       return runHandler({
         handler: taskType.handler,
         nowMs: this.#nowMs,
-        wake: this.#wake,
+        recordLate: this.#options.recordLate,
         ...placed,
       });
     const place = this.#placeOf(taskType);
@@ -389,6 +380,7 @@ export interface ExecutorOptions extends HandlerOutput {
   readonly mayStart?: () => boolean;
   /** Called for each attempt that failed or that its place handed back, before it is reported. */
   readonly failed?: (assignment: TaskAssignment, result: FailedResult) => void;
+  readonly recordLate?: (fact: LateFact) => void;
   /** Wall clock, milliseconds since the epoch. */
   readonly nowMs?: () => number;
 }

@@ -1,6 +1,7 @@
 // The interface of the places where handlers run outside the executor's thread: a handler host, the thread pool
 // or the application's thread.
 import { EventEmitter } from "node:events";
+import type { Fact } from "../../../gen/mesh/v1/workflow.js";
 import type { AttemptListener, TaskAssignment } from "./attempt.js";
 import type { AttemptResult } from "../outcome.js";
 import type { StopOrder } from "../stop-order.js";
@@ -18,17 +19,13 @@ export class PlaceEvents extends EventEmitter<{
   changed: [];
   /** The event loop is blocked for this reason, or has recovered. No attempt has been handed back yet. */
   stuck: [string | undefined];
-  /** See `WakeListener`. */
-  woke: [SuspendedRun];
-  lost: [readonly SuspendedRun[]];
+  lateFact: [LateFact];
 }> {}
 
 export interface HandlerPlace {
   readonly events: PlaceEvents;
   /** Whether another attempt may start now. Otherwise it waits, and others overtake it. */
   readonly hasFreeSlot: boolean;
-  /** Whether the task must wait for the thread that holds its suspended run. Default: no. */
-  mustWait?(taskId: string): boolean;
   /** Set while nothing can start here for some time. Waiting tasks are handed back with this reason. */
   readonly rejection: string | undefined;
   /** Sets `StopOrder.isDraining` for its handlers, in whichever thread they run. */
@@ -39,22 +36,10 @@ export interface HandlerPlace {
   close(): Promise<void>;
 }
 
-// The interface through which a handler runtime reports that the tasks of its suspended runs must be assigned
-// again.
-
-/** A resumable run, identified by the attempt that suspended it. */
-export interface SuspendedRun {
+/** Stops a task whose handler has continued after its attempt was suspended. */
+export interface LateFact {
   readonly taskId: string;
   readonly fence: number;
-  /** Replaces the wake event, to report the outcome of a step that has outlived its attempt. */
-  readonly event?: { readonly name: string; readonly value: string } | undefined;
-}
-
-export type SendWake = (taskId: string, fence: number, event?: SuspendedRun["event"]) => void;
-
-export interface WakeListener {
-  /** The run has made a call, returned or thrown, and waits for its task. */
-  onWake(run: SuspendedRun): void;
-  /** The thread or process of these runs exited soon after they were suspended. */
-  onLost(runs: readonly SuspendedRun[]): void;
+  readonly fact: Fact;
+  readonly value: string;
 }

@@ -1,10 +1,10 @@
 // Declares a handler as a workflow. A node and its handler module each load their own copy of the SDK, so the
 // declaration reaches the runtime through registered symbols.
 import type { HandledTask, HandlerContext, StepOptions, TaskHandler } from "../handler.js";
-import { checkKeys, validatePolicy } from "../steps/step-arguments.js";
+import { checkKeys, validatePolicy } from "./arguments.js";
 
 /** The defaults for the steps of a workflow, and how its own failures count. */
-export interface WorkflowOptions extends Omit<StepOptions, "undo"> {
+export interface WorkflowOptions extends Omit<StepOptions, "undo" | "final"> {
   /**
    * Count only consecutive failures against the task's `maxAttempts`: a run that commits a step or starts a wait
    * resets the count. Default: false.
@@ -12,12 +12,15 @@ export interface WorkflowOptions extends Omit<StepOptions, "undo"> {
   readonly resetAttempts?: boolean | undefined;
 }
 
-/** Returns a promise if the task's steps must be read first. */
-type Declare = (options: WorkflowOptions) => Promise<void> | undefined;
+/**
+ * Marks the start of the handler. Returns a promise if the task's journal must be read first.
+ * @param options undefined if the handler is not a workflow
+ */
+type Declare = (options?: WorkflowOptions) => Promise<void> | undefined;
 
 /** On a context. It works through any wrapper around the handler. */
 export const DECLARE = Symbol.for("taskmesh.declareWorkflow");
-/** On a handler. It makes the rules apply to the steps of its middleware too. */
+/** On a handler. The defaults apply to the steps of its middleware too. */
 const OPTIONS = Symbol.for("taskmesh.workflowOptions");
 
 export interface Declarable {
@@ -25,9 +28,7 @@ export interface Declarable {
 }
 
 /**
- * Makes a handler a workflow. Each step retries itself, by default with the task's `maxAttempts` and `backoff`, and
- * the handler sees only its final error. Repeated names are numbered. A child is identified by its key, or else by
- * its type and data. A task keeps the rules with which it started.
+ * Sets the defaults of a handler's steps, and enables `ctx.patched`. All other rules are the same for every handler.
  *
  * @throws TypeError for an invalid option
  */
@@ -47,7 +48,7 @@ export function workflow<Task = HandledTask, Context = HandlerContext, Returned 
     const { resetAttempts = false, ...defaults } = options;
     if (typeof resetAttempts !== "boolean")
       throw new Error("workflow: resetAttempts must be true or false");
-    validatePolicy(defaults, { maxAttempts: 1 });
+    validatePolicy(defaults, {});
   } catch (cause) {
     throw new TypeError((cause as Error).message.replace("ctx.step", "workflow"), { cause });
   }

@@ -124,12 +124,12 @@ test("runHandler replays after each wait in simulated time, also under fake time
   };
 
   expect(await runHandler(handler, null, context)).toEqual(["child-1", 1, 5]);
-  expect(onRun).toHaveBeenCalledTimes(2);
+  expect(onRun).toHaveBeenCalledTimes(4);
   expect(context.submitted).toHaveLength(2);
   expect(context.steps).toEqual({});
 });
 
-test("a branch of a suspended run does not continue into the replay", async () => {
+test("a branch that continues after its run was suspended stops the task", async () => {
   const gates: (() => void)[] = [];
   const work = vi.fn(() => 1);
   const handler: Handler = (_, ctx) =>
@@ -138,6 +138,5 @@ test("a branch of a suspended run does not continue into the replay", async () =
       ctx.sleep("b", 1).then(() => gates.map((open) => open()).length),
     ]);
 
-  expect(await runHandler(handler, null)).toEqual([1, 2]);
-  expect(work).toHaveBeenCalledOnce();
+  await expect(runHandler(handler, null)).rejects.toThrow("continued while its task was suspended");
 });

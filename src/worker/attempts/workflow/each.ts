@@ -1,0 +1,61 @@
+// Processes a list. Each item has a scope of its own, so its names do not depend on the other items.
+import { CallKind, CallStatus, FactType } from "../../../gen/mesh/v1/workflow.js";
+import { shorten } from "./names.js";
+import { Operation, type Thrown } from "./operation.js";
+import { Scope } from "./scope.js";
+
+export class Each<Item> extends Operation {
+  readonly #fn: (item: Item, index: number) => unknown;
+  readonly #results: unknown[] = [];
+  #firstFailure: (Thrown & { readonly index: number }) | undefined;
+
+  constructor(scope: Scope, name: string, fn: (item: Item, index: number) => unknown) {
+    super(scope, CallKind.EACH);
+    this.takeName(name);
+    this.#fn = fn;
+  }
+
+  /** The items start immediately. Their calls are admitted after this one, so its fact precedes their effects. */
+  async process(items: ReadonlyMap<string, Item>, concurrency: number): Promise<void> {
+    const remaining = [...items].entries();
+    const work = async (): Promise<void> => {
+      for (const [index, [key, item]] of remaining) {
+        if (!this.run.isActive || this.isDropped) return;
+        await this.#processItem(key, item, index);
+      }
+    };
+    await Promise.all(Array.from({ length: Math.min(concurrency, items.size) }, work));
+    this.run.turns.requests.push(this);
+    this.run.turns.schedule();
+  }
+
+  override start(): void {
+    if (this.recorded?.status !== CallStatus.OPEN) this.record(FactType.STARTED);
+  }
+
+  poll(): () => void {
+    const failure = this.#firstFailure;
+    return () =>
+      failure ? this.promise.rejectQuietly(failure.error) : this.promise.resolve(this.#results);
+  }
+
+  /** The items produce its outcome again in every replay. */
+  protected override isReplayable(): boolean {
+    return false;
+  }
+
+  async #processItem(key: string, item: Item, index: number): Promise<void> {
+    const { run } = this;
+    const scope = new Scope(run, this.scope, `${shorten(`${this.name}/${key}`)}/`);
+    run.items.add(scope);
+    try {
+      this.#results[index] = await scope.enter(() => this.#fn(item, index));
+    } catch (error) {
+      if (index < (this.#firstFailure?.index ?? Infinity)) this.#firstFailure = { error, index };
+    }
+    run.items.delete(scope);
+    this.scope.unseen.push(...scope.unseen.splice(0));
+    run.noteStray();
+    run.turns.schedule();
+  }
+}
