@@ -124,16 +124,20 @@ export class NodeWorkflowReads implements WorkflowReads {
   /** @throws QueueError "already_ended", "not_upgraded", "invalid_cursor", or a transient one */
   knownChildren(request: ListKnownChildrenRequest): Promise<ListKnownChildrenResponse> {
     return this.#read(async () => {
-      const { id, state, journal, links, replacedChildren } = await this.#journalOfAttempt(request);
+      const { id, state, journal, links, oldChildren } = await this.#journalOfAttempt(request);
       const page = await this.#parts.reader.family.submitted(id, state.sequence, request.cursor);
       const children = page.children
-        .filter((child) => !replacedChildren.has(child.id))
+        .filter((child) => oldChildren.isClaimable(child.id))
         .map(({ sequence, ...child }) => {
           const isKeyed = child.origin?.isKeyed === true;
-          return {
+          const rules = childRulesOf(journal, {
             ...child,
-            ...childRulesOf(journal, { ...child, isKeyed, index: submissionIndex(sequence) }),
-          };
+            isKeyed,
+            index: submissionIndex(sequence),
+          });
+          const isRequired =
+            rules.isRequired && (child.origin !== undefined || oldChildren.isRequired(child));
+          return { ...child, ...rules, isRequired };
         });
       const shared =
         request.cursor === "" && links.size > 0 ? { ids: Object.fromEntries(links) } : undefined;

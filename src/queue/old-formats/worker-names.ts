@@ -34,9 +34,7 @@ export function convertWaits({
 > {
   return {
     sleeps: sleeps.filter((name) => !BACKOFF.test(name)),
-    events: events.filter(
-      (name) => !isWakeEvent(name) && !name.startsWith(`${RESERVED_STEP_PREFIX}child:`),
-    ),
+    events: events.filter((name) => !name.startsWith(RESERVED_STEP_PREFIX)),
     retries: sleeps.flatMap((name) => BACKOFF.exec(name)?.[1] ?? []),
   };
 }

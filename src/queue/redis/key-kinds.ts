@@ -100,7 +100,7 @@ export const KEY_KINDS = {
   releasing: kind("releasing", "zset", INDEX, "parents whose children are being released for retention"),
   /** The score is 0 if the branch is counted as closed; see descendants.lua. */
   staleBranches: kind("stale-branches", "zset", INDEX, "tasks whose ancestors have yet to count their descendants"),
-  noticed: kind("noticed", "zset", INDEX, "tasks with a replay notice, by its time"),
+  noticed: kind("noticed", "zset", INDEX, "tasks with a replay notice; only release 0.6 and earlier add to it"),
   /** The score is 1 if the task is completed. */
   settling: kind("settling", "zset", INDEX, "finished tasks whose dependents have not been updated yet"),
   events: kind("events", "stream", HISTORY, "task changes for resuming watchers, limited in length"),

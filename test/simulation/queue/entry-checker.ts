@@ -4,9 +4,11 @@ import { CommandBatch } from "../../../src/gen/mesh/v1/command.js";
 import { TaskStatus } from "../../../src/gen/mesh/v1/task.js";
 import type { TransactionResult } from "../../../src/gen/mesh/v1/transaction.js";
 import { NEVER_EXPIRES_MS, parseVariableKey } from "../../../src/queue/redis/keys.js";
+import { Fact, FactType } from "../../../src/gen/mesh/v1/workflow.js";
 import { STEP, STEP_KIND } from "../../../src/queue/redis/records/layouts.js";
 import {
   asArray,
+  asBytes,
   asNumber,
   asText,
   readPackedSequence,
@@ -35,13 +37,22 @@ function describeSteps(packed: Buffer): string[] {
   const events: string[] = [];
   for (const record of readPackedSequence(packed).map((one) => asArray(one))) {
     const [kind, name] = [asNumber(record[STEP.KIND]), asText(record[STEP.NAME])];
-    const text = `${name}=${asText(record[STEP.VALUE])}`;
+    const value = record[STEP.VALUE];
+    if (kind === STEP_KIND.FACT) {
+      const bytes = typeof value === "number" ? value : asBytes(value).length;
+      steps.push(describeFact(Fact.decode(asBytes(record[STEP.FACT])), bytes));
+      continue;
+    }
+    const text = `${name}=${asText(value)}`;
     if (kind === STEP_KIND.EVENT) events.push(`event ${text}`);
     else if (kind !== STEP_KIND.LINK && !name.startsWith("taskmesh:retried:"))
       steps.push(`${kind} ${text}`);
   }
   return [...steps, ...events];
 }
+
+const describeFact = ({ type, name }: Fact, valueBytes: number): string =>
+  `${FactType[type]} ${name} ${valueBytes}`;
 
 export class EntryChecker {
   readonly #states = new Map<string, RunState & { readonly data: string }>();
@@ -160,7 +171,9 @@ export class EntryChecker {
     );
     if (this.#steps.has(id) || task.steps.recorded.length + task.steps.events.size > 0)
       compare("list of steps", this.#steps.get(id) ?? [], [
-        ...task.steps.recorded.map(({ kind, name, value }) => `${kind} ${name}=${value}`),
+        ...task.steps.recorded.map(({ kind, name, value, fact }) =>
+          fact ? describeFact(fact, value.length) : `${kind} ${name}=${value}`,
+        ),
         ...Array.from(task.steps.events, ([wait, { value }]) => `event ${wait}=${value}`),
       ]);
     compare("external ID", listing?.externalId, task.externalId);

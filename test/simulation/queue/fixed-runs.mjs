@@ -11,6 +11,25 @@ export const SEEDS = [
   ...Array.from({ length: 5 }, (_, offset) => 54 + 6 * offset),
 ];
 
+/**
+ * Workflows with facts, which are cancelled, rebuilt from a snapshot and retried.
+ * @param {number} seed
+ */
+function journalTrace(seed) {
+  const submissions = Array.from({ length: 6 }, () => "submitJournal");
+  const actions = [
+    ...submissions,
+    "cancelJournal",
+    "snapshot",
+    "wipe",
+    "retryJournal",
+    "retryJournal",
+    "changeLeader",
+    "retryJournal",
+  ];
+  return [seed, ...actions.map((name, at) => `${name}:${100 * seed + at}`)].join(" ");
+}
+
 /** Short traces for what the seeds rarely reach. */
 const RARE_CASES = [
   "1 cancelRunningTasks:1",
@@ -24,6 +43,7 @@ const RARE_CASES = [
   "1 overfillHold:1",
   "1 resendInTurn:1",
   "2 resendInTurn:2",
+  ...[1, 2, 3].map(journalTrace),
   // No later work hides a lost wake-up.
   "1 queueEvents:1",
   "20 addJob:1 addJob:2 addFlow:3 addJob:4 addJob:5 addJob:6 promoteJob:1 promoteJob:2 cleanJobs:1",

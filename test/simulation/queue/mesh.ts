@@ -7,6 +7,8 @@ import type { NodeContext } from "../../../src/node/context/node-context.js";
 import { leaderTaskOperations } from "../../../src/node/leadership/leader-operations.js";
 import { variableHandlers } from "../../../src/node/leadership/leader-variables.js";
 import { NodeTaskReads, type TaskReadsOptions } from "../../../src/node/reads/task-reads.js";
+import { NodeWorkflowReads } from "../../../src/node/reads/workflow-reads.js";
+import { newOperation } from "../../../src/rpc/transport/operation-id.js";
 import { QueueSnapshots, RedisRestore } from "../../../src/node/snapshots/queue-snapshots.js";
 import type { Logger } from "../../../src/platform/telemetry/logger.js";
 import { type LeaderParts, QueueLeader } from "../../../src/queue/leader/leader.js";
@@ -253,7 +255,16 @@ export class Mesh {
         return index;
       },
     });
-    return { leader, tasks, variables, reads };
+    const workflows = new NodeWorkflowReads({
+      ...{ reader, now: time.now, version: () => machine.version.active },
+      waitForAcknowledged: () => reads.waitForAcknowledged(),
+      leader: {
+        cancel: (request) => tasks.cancel({ ...request, operation: newOperation(time.now()) }),
+        retry: (request) => tasks.retry({ ...request, operation: newOperation(time.now()) }),
+        takeBack: () => Promise.reject(new Error("no simulated worker reads old steps")),
+      },
+    });
+    return { leader, tasks, variables, reads, workflows };
   }
 
   #leaderParts(): LeaderParts {

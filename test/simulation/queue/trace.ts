@@ -14,6 +14,7 @@ import { SETTING_ACTIONS } from "./workload/settings.js";
 import { TASK_ACTIONS } from "./workload/tasks.js";
 import { WORKER_ACTIONS } from "./workload/workers.js";
 import { WORKFLOW_ACTIONS } from "./workload/workflows.js";
+import { JOURNAL_ACTIONS } from "./workload/journals.js";
 import { SAGA_ACTIONS } from "./workload/sagas.js";
 
 const SHARED = {
@@ -33,7 +34,7 @@ const MIXED: Actions = {
   ...COUNTER_ACTIONS,
   ...SHARED,
 };
-export const ACTIONS: Actions = { ...MIXED, ...SAGA_ACTIONS, ...KEYED_ACTIONS };
+export const ACTIONS: Actions = { ...MIXED, ...SAGA_ACTIONS, ...JOURNAL_ACTIONS, ...KEYED_ACTIONS };
 const WORKLOADS = [
   TASK_ACTIONS,
   { ...BULLMQ_ACTIONS, ...CELERY_ACTIONS },
@@ -86,11 +87,12 @@ function drawNames(random: Prng, workload: Actions): string[] {
 export function generateTrace(seed: number): Trace {
   const random = new Prng(seed);
   const workload = WORKLOADS[seed % WORKLOADS.length] ?? {};
-  // Half of the seeds with only native tasks also have sagas.
+  // Half of the seeds with only native tasks also have sagas. Half of those record facts, and the others old markers.
   const hasSagas = workload === TASK_ACTIONS && seed % 100 >= 50;
+  const sagas = seed % 200 >= 100 ? JOURNAL_ACTIONS : SAGA_ACTIONS;
   // Half of the seeds for the predictor add under keys.
   const hasKeys = workload === COUNTER_ACTIONS && seed % 200 >= 100;
-  const names = drawNames(random, hasSagas ? SAGA_ACTIONS : hasKeys ? KEYED_ACTIONS : workload);
+  const names = drawNames(random, hasSagas ? sagas : hasKeys ? KEYED_ACTIONS : workload);
   // The position keeps the seeds distinct, and with them the IDs that the steps generate.
   return {
     seed,

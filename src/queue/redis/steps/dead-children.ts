@@ -71,7 +71,7 @@ async function* deadChildren(
 function repeatableChildrenOf({
   journal,
   state,
-  replacedChildren,
+  oldChildren,
 }: StoredJournal): (child: StoredTask) => boolean {
   const seenWaits = journal.calls.filter(
     (call) => call.kind === CallKind.CHILDREN && isFailure(call) && call.isSeen,
@@ -81,7 +81,7 @@ function repeatableChildrenOf({
     0,
   );
   return ([id, { finishedAtMs }]) => {
-    if (replacedChildren.has(id) || journal.isRolledBack(id)) return false;
+    if (oldChildren.replaced.has(id) || journal.isRolledBack(id)) return false;
     const call = journal.invocationOf(id);
     if (call === undefined) return finishedAtMs > seenUntilMs;
     // A later rollback would not know that it runs, so a parent with undos retries it when it reaches the call.

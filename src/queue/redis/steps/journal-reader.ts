@@ -2,11 +2,16 @@
 // the cost of a read follows the number of facts and not their size.
 import { QueueError } from "../../../contract/errors.js";
 import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
+import { isTerminal } from "../../../contract/resources/task.js";
 import { Journal } from "../../../contract/workflow/journal.js";
 import { planRollback } from "../../../contract/workflow/rollback-plan.js";
 import { CallKind, type CallName, type ReceivedEvent } from "../../../gen/mesh/v1/workflow.js";
 import { decryptStepValues } from "../../../security/encryption/decrypt.js";
-import { convertSteps } from "../../old-formats/steps/convert-steps.js";
+import {
+  type Conversion,
+  convertSteps,
+  invokedChildIds,
+} from "../../old-formats/steps/convert-steps.js";
 import { needsValue } from "../../old-formats/steps/records.js";
 import { chunksOf, type Keyspace } from "../keyspace.js";
 import { STEP_KIND } from "../records/layouts.js";
@@ -40,8 +45,8 @@ export interface StoredJournal {
   readonly links: ReadonlyMap<string, string>;
   /** Why the old records cannot be continued. */
   readonly problem: string | undefined;
-  /** The children that an earlier release has replaced. */
-  readonly replacedChildren: ReadonlySet<string>;
+  /** What the old records say about the children. */
+  readonly oldChildren: Conversion["children"];
   /** The call at which the task stops, if any. */
   readonly stoppedAt: CallName | undefined;
 }
@@ -52,7 +57,7 @@ export interface StoredJournal {
  * @throws RedisUnavailable
  */
 export async function readJournal(
-  keyspace: Keyspace,
+  keyspace: Keyspace & { typesOf(ids: readonly string[]): Promise<ReadonlyMap<string, string>> },
   id: string,
   length?: number,
 ): Promise<StoredJournal | undefined> {
@@ -68,7 +73,11 @@ export async function readJournal(
   const loaded = old.map((record) =>
     needsValue(record) ? { ...record, value: valueOf(record.value) } : record,
   );
-  const { entries, salt, problem, children } = convertSteps(loaded, id);
+  const invokedIds = invokedChildIds(old);
+  const { entries, salt, problem, children } = convertSteps(loaded, id, {
+    childTypes: invokedIds.length === 0 ? new Map() : await keyspace.typesOf(invokedIds),
+    awaitsRetry: isTerminal(stored.state.status) && old.length === records.length,
+  });
   const facts = records.flatMap(({ fact, value, fence, attempt, atMs }) =>
     fact === undefined ? [] : { fact, value, fence, attempt, atMs },
   );
@@ -89,7 +98,7 @@ export async function readJournal(
     knownEvents: stored.knownEvents,
     links: new Map(links.map(({ name, value = "" }) => [name, value])),
     problem,
-    replacedChildren: children?.replaced ?? new Set(),
+    oldChildren: children,
     stoppedAt: problem === undefined ? stoppedCallOf(journal, id) : undefined,
   };
 }

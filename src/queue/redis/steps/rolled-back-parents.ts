@@ -49,11 +49,8 @@ export async function rolledBackParents(
   return found;
 }
 
-export function isRolledBack(
-  { journal, replacedChildren }: StoredJournal,
-  childId: string,
-): boolean {
-  return journal.isRolledBack(childId) || replacedChildren.has(childId);
+export function isRolledBack({ journal, oldChildren }: StoredJournal, childId: string): boolean {
+  return journal.isRolledBack(childId) || oldChildren.replaced.has(childId);
 }
 
 /** The parent's rollback continues only once an operator has retried or resolved such a child. */

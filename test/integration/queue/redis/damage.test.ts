@@ -75,9 +75,8 @@ test("the loss of the backlog's position is not taken for the write of an older 
 
 test("a notice that release 0.4 did not record in the ledger is not taken for damage", async () => {
   await fill();
-  await redis.zadd(log.keys.noticed, 1, "p");
+  await redis.zadd(log.keys.noticed, 1, "p", 1, "r");
   await redis.set(log.keys.applied, `${log.lastIndex} 1 1 - 04`);
-  expect(await redis.zcard(log.keys.noticed)).toBe(2);
   expect(await findDamage()).toEqual([]);
 
   await log.applier.convert(() => undefined);

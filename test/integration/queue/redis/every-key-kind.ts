@@ -21,7 +21,10 @@ const KINDS_OF_CHAIN = new Set<KeyKind | undefined>([
   KEY_KINDS.failureDependents,
 ]);
 
-export const GUARDED_KINDS = Object.values(KEY_KINDS).filter(({ guard }) => guard !== undefined);
+/** Only earlier releases write `noticed`. */
+export const GUARDED_KINDS = Object.values(KEY_KINDS).filter(
+  (kind) => kind.guard !== undefined && kind !== KEY_KINDS.noticed,
+);
 
 export const DAMAGES: [string, (redis: Redis, key: string) => Promise<unknown>][] = [
   ["is missing", (redis, key) => redis.del(key)],
@@ -97,7 +100,7 @@ export async function storeState(log: command.AppliedLog, kind?: KeyKind): Promi
       changes.set({ key: "own", owner: taskRef(idOf(1)) }, "v"),
     ),
     command.assign(["r", "c", "d", "plain-dead", "of-c", "of-r", "counted", idOf(1)]),
-    step("r", "taskmesh:notice:1"),
+    step("r", "one"),
     step("c", "one"),
   ]);
   await log.append([

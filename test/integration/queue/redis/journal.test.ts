@@ -109,13 +109,9 @@ test("facts are ordered by their sequence, and a resend or a stale fence changes
   ]);
 });
 
-test("a task with facts rejects the steps of release 0.6, and lists none for its worker", async () => {
+test("facts follow the steps of release 0.6, whose worker then gets none", async () => {
   const old = { taskId: "a", fence: 1, kind: StepKind.RUN, name: "x", value: "1" };
-  expect(await verdictsOf(old, fact(1), { ...old, name: "y" })).toEqual([
-    "stored",
-    "stored",
-    "too-late",
-  ]);
+  await log.append(record(old, fact(1)));
   expect(await log.reader.getOldSteps("a", "")).toMatchObject({
     hasFacts: true,
     page: { steps: [] },

@@ -13,6 +13,8 @@ import type {
   RetryCommand,
   TransactCommand,
 } from "../../../../src/gen/mesh/v1/command.js";
+import { factOf } from "../../../../src/contract/workflow/journal.js";
+import { FactType } from "../../../../src/gen/mesh/v1/workflow.js";
 import { StepKind, type StepWrite, type Suspension } from "../../../../src/gen/mesh/v1/steps.js";
 import type { TaskDefinition } from "../../../../src/gen/mesh/v1/task.js";
 import { check, checkEqual } from "../violation.js";
@@ -257,15 +259,21 @@ export class Model {
   }
 
   #suspend(task: Task, suspension: Suspension): void {
-    const { snoozeMs = Infinity, sleeps, events } = suspension;
+    const { snoozeMs = Infinity, sleeps, events, knownEvents } = suspension;
+    const { steps } = task;
     if (suspension.resetsAttempts === true) task.attempts = 0;
-    const wakeAtMs = Math.min(
-      this.tasks.nowMs + snoozeMs,
-      ...sleeps.map((name) => task.steps.endOf(StepKind.SLEEP, name) ?? 0),
-      ...events.map((name) =>
-        task.steps.events.has(name) ? 0 : (task.steps.endOf(StepKind.EVENT, name) ?? Infinity),
-      ),
-    );
+    const endsMs =
+      knownEvents === undefined
+        ? [
+            ...sleeps.map((name) => steps.endOf(StepKind.SLEEP, name) ?? 0),
+            ...events.map((name) =>
+              steps.events.has(name) ? 0 : (steps.endOf(StepKind.EVENT, name) ?? Infinity),
+            ),
+          ]
+        : events.map(() => (steps.events.size > knownEvents ? 0 : Infinity));
+    const wakeAtMs = steps.hasStopped(task.fence)
+      ? 0
+      : Math.min(this.tasks.nowMs + snoozeMs, ...endsMs);
     this.tasks.schedule(task, wakeAtMs);
     if (task.status === "scheduled") task.suspension = { ...suspension };
     this.tasks.wakeForChildren(task);
@@ -274,13 +282,25 @@ export class Model {
   #recordStep(step: StepWrite): void {
     const { tasks } = this;
     const { taskId, fence } = step;
+    if (step.fact?.type === FactType.STOPPED) return this.#recordStop(step);
     const task = fence === 0 ? tasks.byId.get(taskId) : this.#owned(step);
     if (task === undefined || task.status === "completed" || task.status === "cancelled") return;
     if (fence === 0) {
+      const { events = [], knownEvents } = task.suspension ?? {};
+      const isNew = task.steps.findEvent(step.name, step.eventId) === undefined;
       task.steps.receive(step, tasks.nowMs);
-      if (task.suspension?.events.some((name) => task.steps.events.has(name)) === true)
-        tasks.schedule(task, tasks.nowMs);
+      const isAwaited = (name: string): boolean =>
+        knownEvents === undefined ? task.steps.events.has(name) : isNew && name === step.name;
+      if (events.some(isAwaited)) tasks.schedule(task, tasks.nowMs);
     } else task.steps.record(step, tasks.nowMs);
+  }
+
+  #recordStop(step: StepWrite): void {
+    const task = this.tasks.byId.get(step.taskId);
+    if (task?.fence !== step.fence || task.steps.hasStopped(step.fence) || task.isFinished) return;
+    if (task.status === "scheduled" && task.suspension === undefined) return;
+    task.steps.record(step, this.tasks.nowMs);
+    if (task.suspension !== undefined) this.tasks.schedule(task, this.tasks.nowMs);
   }
 
   #write({ queue, write }: QueueVariableWrite): void {
@@ -393,6 +413,8 @@ export class Model {
     onlyDead,
     fromStep,
     failed,
+    resolution,
+    ancestors,
     descendantsReadAt = Infinity,
   }: RetryCommand): Task[] {
     const { tasks } = this;
@@ -404,27 +426,34 @@ export class Model {
     }
     const retried = named.filter((task) => {
       const { runAtMs } = task;
-      if (fromStep !== undefined && task.steps.startOf(fromStep) < 0) return false;
+      const discards = fromStep !== undefined && !task.steps.hasFacts;
+      if (discards && task.steps.startOf(fromStep) < 0) return false;
       if (
         !task.hasFailed ||
         (onlyDead && task.status !== "dead") ||
         !tasks.revive(task, fromStep !== undefined)
       )
         return false;
-      if (fromStep !== undefined) task.steps.discardFrom(fromStep);
+      if (discards) task.steps.discardFrom(fromStep);
+      const fact = resolution?.fact ?? factOf({ type: FactType.RETRIED, name: fromStep ?? "" });
+      if (resolution !== undefined || task.steps.hasFacts)
+        task.steps.append(fact, tasks.index, resolution?.value);
       if (!task.steps.isRollingBack) task.closed = undefined;
       if (task.runs === 0) task.runAtMs = runAtMs;
       return true;
     });
-    for (const task of this.#named(retried.length > 0 ? (failed?.descendantIds ?? []) : [])) {
+    const relatives = [...(failed?.descendantIds ?? []), ...(ancestors?.ids ?? [])];
+    for (const task of this.#named(retried.length > 0 ? relatives : [])) {
       const { runAtMs } = task;
       if (task.status !== "dead" || !tasks.revive(task)) continue;
       if (task.runs === 0) task.runAtMs = runAtMs;
+      if (task.steps.hasFacts) task.steps.append(factOf({ type: FactType.RETRIED }), tasks.index);
       retried.push(task);
     }
     for (const { steps } of retried) if (steps.isRollingBack) steps.mark("continued", tasks.index);
     for (const task of retried.filter(({ steps }) => !steps.isRollingBack)) {
-      if (failed !== undefined && task.steps.isWorkflow) task.steps.mark("rerun", tasks.index);
+      const isRerun = failed !== undefined && ancestors?.ids.includes(task.id) !== true;
+      if (isRerun && task.steps.isWorkflow) task.steps.mark("rerun", tasks.index);
       tasks.waitFor(task, tasks.dependenciesOf(task));
     }
     return retried;
@@ -433,7 +462,10 @@ export class Model {
   #edit(task: Task, { data, priority, runAtMs }: EditCommand): boolean {
     const { suspension, definition } = task;
     const hasWait =
-      task.park !== undefined || (suspension !== undefined && suspension.snoozeMs === undefined);
+      task.park !== undefined ||
+      (suspension !== undefined &&
+        (suspension.snoozeMs === undefined ||
+          suspension.sleeps.length + suspension.events.length > 0));
     if (!task.isWaiting || (hasWait && runAtMs !== undefined)) return false;
     if (data !== undefined && definition.debounce && this.tasks.keyHolder(definition) !== task)
       return false;

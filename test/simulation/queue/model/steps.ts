@@ -1,5 +1,7 @@
-// The reference model of one task's steps, waits and events.
+// The reference model of one task's facts and events, and of the steps and markers of release 0.6.
 import { StepKind, type StepWrite } from "../../../../src/gen/mesh/v1/steps.js";
+import { factOf } from "../../../../src/contract/workflow/journal.js";
+import { type Fact, FactType, Reversal } from "../../../../src/gen/mesh/v1/workflow.js";
 
 export const WORKFLOW_MARKER = "taskmesh:workflow";
 
@@ -16,10 +18,19 @@ interface ReceivedEvent extends StepWrite {
 /** The name of a handler's nth wait for an event name, from 1. */
 export const waitName = (name: string, nth: number): string => (nth > 1 ? `${name}#${nth}` : name);
 
+/** The facts that replace the markers of a rollback. */
+const ROLLBACK_FACTS: Record<string, FactType> = {
+  rollback: FactType.ROLLBACK_STARTED,
+  "rolled-back": FactType.ROLLBACK_FINISHED,
+};
+
 const isMarker =
   (kind: string) =>
-  ({ name }: Step): boolean =>
-    name.startsWith(`taskmesh:${kind}:`);
+  ({ name, fact }: Step): boolean =>
+    fact ? fact.type === ROLLBACK_FACTS[kind] : name.startsWith(`taskmesh:${kind}:`);
+
+const declaresRollback = ({ fact }: Step): boolean =>
+  fact?.reversal === Reversal.UNDO || fact?.reversal === Reversal.FINAL;
 
 export class Steps {
   /** In log order. */
@@ -45,11 +56,35 @@ export class Steps {
   /** Records a marker of the mesh. */
   mark(kind: string, index: number, subject = String(index)): void {
     const name = `taskmesh:${kind}:${subject}`;
-    this.record({ taskId: "", fence: index, kind: StepKind.RUN, name, value: "" }, 0);
+    const type = ROLLBACK_FACTS[kind];
+    if (!this.hasFacts)
+      this.record({ taskId: "", fence: index, kind: StepKind.RUN, name, value: "" }, 0);
+    else if (type !== undefined) this.append(factOf({ type }), index);
+  }
+
+  /** Records a fact of the mesh. */
+  append(fact: Fact, index: number, value = ""): void {
+    this.recorded.push({
+      taskId: "",
+      fence: index,
+      kind: StepKind.FACT,
+      name: "",
+      value,
+      fact,
+      endMs: 0,
+    });
+  }
+
+  get hasFacts(): boolean {
+    return this.recorded.some(({ fact }) => fact !== undefined);
+  }
+
+  hasStopped(fence: number): boolean {
+    return this.recorded.some((one) => one.fence === fence && one.fact?.type === FactType.STOPPED);
   }
 
   get hasUndos(): boolean {
-    return this.recorded.some(isMarker("undoable"));
+    return this.recorded.some(isMarker("undoable")) || this.recorded.some(declaresRollback);
   }
 
   get isRollingBack(): boolean {

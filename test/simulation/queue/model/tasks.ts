@@ -204,12 +204,12 @@ export class Tasks {
   }
 
   wakeForChildren(task: Task): void {
-    if (task.suspension?.children !== true || task.suspension.descendants === true) return;
-    const { events } = task.suspension;
+    const { children, descendants, events = [], childIds = [] } = task.suspension ?? {};
+    if ((children !== true && childIds.length === 0) || descendants === true) return;
     const finished = [...task.children].filter((child) => child.isFinished);
     if (
       finished.length === task.children.size ||
-      finished.some(({ id }) => events.includes(`taskmesh:child:${id}`))
+      finished.some(({ id }) => childIds.includes(id) || events.includes(`taskmesh:child:${id}`))
     )
       this.schedule(task, this.nowMs);
   }

@@ -66,14 +66,15 @@ const READS: Record<string, ReadOf> = {
     const namesOf = (steps?: readonly { kind: StepKind; name: string }[]) => ({
       names: steps
         ?.flatMap(({ kind, name }) =>
-          kind === StepKind.RUN && !name.startsWith("taskmesh:") ? name : [],
+          // The model knows neither how markers are converted, nor the state of a journal.
+          kind === StepKind.RUN && !/^(taskmesh|child):|charge|ship/.test(name) ? name : [],
         )
         .join(),
     });
     return {
       expected: () => namesOf(model.tasks.byId.get(id)?.steps.recorded),
-      send: async ({ reads }) =>
-        namesOf((await reads.steps({ id, fence: 0, cursor: "" }).catch(ignoreNotFound))?.steps),
+      send: async ({ workflows }) =>
+        namesOf((await workflows.steps({ id, fence: 0, cursor: "" }).catch(ignoreNotFound))?.steps),
     };
   },
   list: (task, { model }, random) => {

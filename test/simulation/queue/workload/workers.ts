@@ -14,6 +14,7 @@ import { COUNTER_QUEUES, runNumbered } from "./counters.js";
 import { runWriter, WRITERS_QUEUE } from "./full-redis.js";
 import { type Attempt, type Handler, runNativeTask } from "./handlers.js";
 import { runWorkflow } from "./workflows.js";
+import { hasJournal, runJournal } from "./journals.js";
 import { isSaga, runSaga } from "./sagas.js";
 
 const KEEPALIVE_MS = 200;
@@ -25,8 +26,10 @@ const HANDLERS: Record<string, Handler> = {
   workflows: runWorkflow,
 };
 
-const handlerOf = (task: Task): Handler =>
-  isSaga(task) ? runSaga : (HANDLERS[task.definition.queue] ?? runNativeTask);
+function handlerOf(task: Task): Handler {
+  if (hasJournal(task)) return runJournal;
+  return isSaga(task) ? runSaga : (HANDLERS[task.definition.queue] ?? runNativeTask);
+}
 
 interface Run extends Attempt {
   ownedUntilMs: number;

@@ -24,11 +24,14 @@ import {
   type Leadership,
   type LeadershipView,
   type TaskReads,
+  type WorkflowReads,
   clusterHandlers,
   taskHandlers,
 } from "../../../../src/node/api/handlers.js";
 import { SubmissionForwarder } from "../../../../src/node/api/forwarding/submission-forwarder.js";
 import { ClusterServiceClient } from "../../../../src/gen/mesh/v1/cluster_service.js";
+import { ListTaskStepsResponse } from "../../../../src/gen/mesh/v1/steps.js";
+import { SyncWorkflowResponse } from "../../../../src/gen/mesh/v1/workflow.js";
 import { GetStatisticsResponse } from "../../../../src/gen/mesh/v1/statistics.js";
 import { OnDependencyFailure, Task, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
 import {
@@ -41,6 +44,12 @@ import {
 import { QueueError } from "../../../../src/contract/errors.js";
 import { serveOperations } from "../../../../src/node/api/operations.js";
 import { payloadText } from "../../../../src/wire/payload.js";
+
+const NO_WORKFLOWS: WorkflowReads = {
+  steps: () => Promise.resolve(ListTaskStepsResponse.decode(new Uint8Array())),
+  sync: () => Promise.resolve(SyncWorkflowResponse.decode(new Uint8Array())),
+  knownChildren: () => Promise.resolve({ children: [], nextCursor: "" }),
+};
 
 /** Registers a cleanup for the current test. Cleanups run in reverse order. */
 export const afterTest = (cleanup: () => Promise<void> | void): void => onTestFinished(cleanup);
@@ -142,8 +151,6 @@ export class FakeQueue implements LeaderTaskOperations, TaskReads, ClusterReads 
     Promise.resolve({ count: this.storedTasks.size, waitingFor: [], nextCursor: "", searched: 0 });
   deadLetterGroups: TaskReads["deadLetterGroups"] = () =>
     Promise.resolve({ groups: [], nextCursor: "", searched: 0 });
-  steps: TaskReads["steps"] = () =>
-    Promise.resolve({ steps: [], failures: [], notices: [], nextCursor: "" });
   recordSteps: LeaderTaskOperations["recordSteps"] = () => Promise.resolve({ rejected: [] });
   sendEvent: LeaderTaskOperations["sendEvent"] = () => Promise.resolve({ created: true });
   results: TaskReads["results"] = () =>
@@ -210,7 +217,7 @@ export async function startNode(
     services: [
       serveOperations(
         "tasks",
-        taskHandlers(queue, queue, new SubmissionForwarder(queue, forwarder)),
+        taskHandlers(queue, queue, NO_WORKFLOWS, new SubmissionForwarder(queue, forwarder)),
         parts,
       ),
       serveOperations(

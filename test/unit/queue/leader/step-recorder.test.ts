@@ -28,6 +28,7 @@ function recorderWith(
     verdicts,
     table,
     startIndex: 1,
+    version: () => 9,
     flowControl: new FlowController({ monotonicMs: () => 0, redisLagMs: () => 0 }),
     committedLog: { appliedIndex: () => 1 },
     admission: { admitWrite: () => undefined },

@@ -40,7 +40,6 @@ end
 -- Stores a result or the start of a wait with `store`, and returns the STEP_VERDICT.
 function old_steps.write(entry, id, record, store)
   local kind, name = record[STEP.KIND], record[STEP.NAME]
-  if steps.has_facts(id) then return STEP_VERDICT.TOO_LATE end
   if steps.position(id, kind, name) then return STEP_VERDICT.REPEATED end
   -- If the event has already arrived, no wait is needed and it cannot time out.
   if kind == STEP_KIND.WAIT and steps.position(id, STEP_KIND.EVENT, name) then return STEP_VERDICT.REPEATED end
