@@ -13,8 +13,6 @@ const FAIL_ONCE: Instruction = ["once", ["fail"]];
 const step = (name: string): Instruction => ["step", name, ["trace", name]];
 const child = (value: unknown): Instruction => ["submit", [["value", value]]];
 
-const DECLINE_ONCE: Instruction = ["step", "charge", ["once", ["decline"]]];
-
 type Cases = Readonly<Record<string, (sdk: Driver, http: MeshHttp) => Promise<void>>>;
 
 export const CASES: Cases = {
@@ -221,9 +219,9 @@ export const CASES: Cases = {
   },
 
   async "a retry skips committed steps and repeats the code between them"(sdk) {
-    const id = await sdk.submit([step("a"), ["trace", "between"], ["step", "b", FAIL_ONCE]]);
-    expect(await sdk.result(id)).toEqual(["a", "between", null]);
-    expect(await sdk.call("trace", id)).toEqual(["a", "between", "between"]);
+    const id = await sdk.submit([step("a"), ["trace", "between"], FAIL_ONCE, step("b")]);
+    expect(await sdk.result(id)).toEqual(["a", "between", null, "b"]);
+    expect(await sdk.call("trace", id)).toEqual(["a", "between", "between", "b"]);
     expect(await sdk.call("steps", id)).toMatchObject([
       { name: "a", kind: "run", status: "completed", value: "a", attempt: 1 },
       { name: "b", kind: "run", status: "completed", attempt: 2 },
@@ -244,17 +242,6 @@ export const CASES: Cases = {
     const id = await sdk.submit([["once", step("b")], FAIL_ONCE, step("a"), step("b")]);
     expect(await sdk.result(id)).toEqual([null, null, "a", "b"]);
     expect(await sdk.call("trace", id)).toEqual(["b", "a"]);
-  },
-
-  async "a repeated step name is a final error"(sdk) {
-    const id = await sdk.submit([step("charge"), step("charge")]);
-    await expect(sdk.result(id)).rejects.toThrow(/charge/);
-    expect(await sdk.call("get", id)).toMatchObject({ status: "dead", attempts: 1 });
-  },
-
-  async "a step that throws can be retried in the same run"(sdk) {
-    const id = await sdk.submit([["catch", ["step", "a", ["die"]]], step("a")]);
-    expect(await sdk.result(id)).toEqual(["caught", "a"]);
   },
 
   async "waiting inside a step is a final error"(sdk) {
@@ -390,26 +377,14 @@ export const CASES: Cases = {
     expect(await sdk.call("trace", pay)).toEqual(["reserve"]);
   },
 
-  async "a caught step error is replayed after a wait and after a retry"(sdk) {
+  async "a replayed error keeps its small properties"(sdk) {
     for (const ending of [["sleep", "nap", 1], FAIL_ONCE] as const) {
-      const id = await sdk.submit([["recover", DECLINE_ONCE, step("release")], ending]);
+      const charge: Instruction = ["step", "charge", ["decline"]];
+      const id = await sdk.submit([["recover", charge, step("release")], ending], {
+        maxAttempts: 2,
+      });
       expect(await sdk.result(id)).toEqual([402, null]);
       expect(await sdk.call("trace", id)).toEqual(["release"]);
-    }
-  },
-
-  async "submitting a child stores a caught step error"(sdk) {
-    const id = await sdk.submit([["recover", DECLINE_ONCE, child(1)], FAIL_ONCE]);
-    expect(await sdk.result(id)).toEqual([402, null]);
-  },
-
-  async "a step runs again after its error is rethrown, or after a snooze"(sdk) {
-    for (const cleanup of [
-      ["sleep", "nap", 1],
-      ["snooze", 1],
-    ] as const) {
-      const id = await sdk.submit([["rethrow", DECLINE_ONCE, cleanup]]);
-      expect(await sdk.result(id)).toEqual([null]);
     }
   },
 
@@ -487,50 +462,6 @@ export const CASES: Cases = {
 
 /** For handlers that can await several things at once. */
 export const CONCURRENT_CASES: Cases = {
-  async "a race keeps its winner after the loser has finished"(sdk) {
-    const id = await sdk.submit([
-      [
-        "race",
-        [
-          ["event", "a"],
-          ["event", "b"],
-        ],
-      ],
-      ["io"],
-      ["event", "end"],
-    ]);
-    await sdk.waitUntilAwaiting(id, "b");
-    await sdk.call("sendEvent", id, "b", "b");
-    await sdk.waitUntilAwaiting(id, "end");
-    await sdk.call("sendEvent", id, "a", "a");
-    await sdk.call("sendEvent", id, "end", 1);
-    expect(await sdk.result(id)).toEqual(["b", null, 1]);
-  },
-
-  async "a wait lets a parallel branch finish its I/O and run a step"(sdk) {
-    const id = await sdk.submit([
-      [
-        "parallel",
-        [
-          ["event", "reply"],
-          ["sequence", [["io"], step("ask")]],
-        ],
-      ],
-    ]);
-    // TypeScript may suspend the task during the I/O, whose end then wakes it.
-    await expect.poll(() => sdk.call("trace", id)).toContain("ask");
-    await sdk.waitUntilAwaiting(id, "reply");
-    expect(await sdk.call("trace", id)).toEqual(["ask"]);
-  },
-
-  async "a step that wins a race against a sleep also wins on replay"(sdk) {
-    const id = await sdk.submit([
-      ["race", [["sleep", "limit", 1], step("work")]],
-      ["sleep", "nap", 20],
-    ]);
-    expect(await sdk.result(id)).toEqual(["work", null]);
-  },
-
   async "a sleep that wins a race against the children also wins on replay"(sdk) {
     const id = await sdk.submit([
       ["submit", [["event", "go"]]],

@@ -25,14 +25,10 @@ export type Instruction =
   | readonly ["children" | "results" | "context" | "fail" | "die"]
   /** "once" acts only in the task's first run; "catch" swallows whatever is thrown. */
   | readonly ["once" | "catch", Instruction]
-  /**
-   * If the body throws (see "decline"), runs the cleanup, and then returns the error's code or rethrows the
-   * error.
-   */
-  | readonly ["recover" | "rethrow", body: Instruction, cleanup: Instruction]
-  /** "io" awaits a timer outside any step. */
-  | readonly ["io" | "decline"]
-  | readonly ["parallel" | "race" | "sequence", Script];
+  /** If the body throws (see "decline"), runs the cleanup, and then returns the error's code. */
+  | readonly ["recover", body: Instruction, cleanup: Instruction]
+  | readonly ["decline"]
+  | readonly ["parallel" | "race", Script];
 
 export class Driver {
   readonly #child: ChildProcessByStdio<Writable, Readable, Readable>;

@@ -1,6 +1,5 @@
 // The conformance driver of the TypeScript SDK. See driver.ts for the protocol.
 import { createInterface } from "node:readline";
-import { setTimeout } from "node:timers/promises";
 import { connect, TaskmeshError } from "taskmesh/client";
 import { createWorker, NonRetryableError } from "taskmesh/worker";
 
@@ -93,26 +92,20 @@ const worker = createWorker({
           case "decline":
             throw Object.assign(new Error("declined"), { code: 402 });
           case "recover":
-          case "rethrow":
             return run(op[1]).catch(async (/** @type {Error & {code: number}} */ error) => {
               await run(op[2]);
-              if (op[0] === "rethrow") throw error;
               return error.code;
             });
-          case "io":
-            return setTimeout(10, null);
           case "race":
             return Promise.race(op[1].map(run));
-          case "sequence": {
-            const values = [];
-            for (const one of op[1]) values.push(await run(one));
-            return values;
-          }
           case "parallel":
             return Promise.all(op[1].map(run));
         }
       };
-      return run(["sequence", /** @type {{script: Script}} */ (task.data).script]);
+      const values = [];
+      for (const op of /** @type {{script: Script}} */ (task.data).script)
+        values.push(await run(op));
+      return values;
     },
   },
 });

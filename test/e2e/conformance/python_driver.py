@@ -164,21 +164,17 @@ async def run(op: list[Any], is_first_run: bool) -> Any:
             return await asyncio.gather(*(run(one, is_first_run) for one in script))
         case ["decline"]:
             raise Declined(402)
-        case ["recover" | "rethrow" as how, body, cleanup]:
+        case ["recover", body, cleanup]:
             try:
                 return await run(body, is_first_run)
             except Declined as error:
                 await run(cleanup, is_first_run)
-                if how == "rethrow":
-                    raise
                 return error.code
-        case ["io"]:
-            return await asyncio.sleep(0.01)
         case ["race", script]:
             tasks = [asyncio.create_task(run(one, is_first_run)) for one in script]
             (winner,), _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             return winner.result()
-        case ["parallel" | "sequence", script]:
+        case ["parallel", script]:
             return [await run(one, is_first_run) for one in script]
     raise ValueError(f"unknown instruction {op}")
 

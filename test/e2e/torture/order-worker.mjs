@@ -2,7 +2,7 @@
 import { randomUUID } from "node:crypto";
 import { appendFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createWorker } from "taskmesh/worker";
+import { createWorker, NonRetryableError } from "taskmesh/worker";
 
 /** Long enough that steps are in flight when a fault is injected. */
 const STEP_MS = 40;
@@ -15,21 +15,26 @@ await createWorker({
   concurrency: 15,
   handlers: {
     order: async ({ id }, ctx) => {
+      const record = (/** @type {object} */ entry) =>
+        appendFileSync(journal, `${JSON.stringify({ id, fence: ctx.fence, ...entry })}\n`);
+      /** @type {(name: string, step: import("taskmesh/worker").StepContext) => Promise<string>} */
+      const perform = (name, { idempotencyKey }) => {
+        record({ name, key: idempotencyKey, committed: null });
+        const ms = hangsNextStep ? 3_600_000 : STEP_MS;
+        hangsNextStep = false;
+        return sleep(ms, randomUUID());
+      };
       const step = async (/** @type {string} */ name) => {
-        const record = (/** @type {string | null} */ committed) =>
-          appendFileSync(journal, `${JSON.stringify({ id, name, fence: ctx.fence, committed })}\n`);
-        const value = await ctx.step(name, () => {
-          record(null);
-          const ms = hangsNextStep ? 3_600_000 : STEP_MS;
-          hangsNextStep = false;
-          return sleep(ms, randomUUID());
+        const committed = await ctx.step(name, (context) => perform(name, context), {
+          undo: (result, context) => perform(`undo ${result}`, context),
         });
-        record(value);
-        return value;
+        record({ name, committed });
+        return committed;
       };
       const reserve = await step("reserve");
       const charge = await step("charge");
       const approval = await ctx.waitForEvent("approval");
+      if (approval === false) throw new NonRetryableError("rejected");
       return { reserve, charge, approval, ship: await step("ship") };
     },
     audit: (_, ctx) => ctx.results(),

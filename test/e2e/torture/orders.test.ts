@@ -32,7 +32,10 @@ const FAULTS = [
   "kill-worker",
   "wipe-redis",
 ] as const;
-/** The last fault comes after 960 of the 1,200 steps. */
+/** These roll back after their second step. */
+const REJECTED_ORDERS = 40;
+const STEPS = 3 * ORDERS - REJECTED_ORDERS;
+/** The last fault comes after 960 of the 1,160 steps. */
 const STEPS_PER_FAULT = 120;
 const TIMEOUT_MS = 120_000;
 
@@ -40,6 +43,7 @@ interface StepEntry {
   readonly id: string;
   readonly name: string;
   readonly fence: number;
+  readonly key?: string;
   /** What `ctx.step` returned; null when the step's function starts. */
   readonly committed: string | null;
 }
@@ -49,7 +53,10 @@ class StepJournal {
   readonly file: string;
   readonly commits = new Map<string, StepEntry>();
   readonly violations: string[] = [];
+  /** By order: the results that undos have received, in the order of their first executions. */
+  readonly undone = new Map<string, Set<string>>();
   executions = 0;
+  readonly #keys = new Map<string, string | undefined>();
   #offset = 0;
 
   constructor(folder: string) {
@@ -73,7 +80,12 @@ class StepJournal {
     const key = `${entry.id} ${entry.name}`;
     const first = this.commits.get(key);
     if (entry.committed === null) {
-      this.executions += 1;
+      const [, undone] = entry.name.split("undo ");
+      if (undone === undefined) this.executions += 1;
+      else this.undone.set(entry.id, (this.undone.get(entry.id) ?? new Set<string>()).add(undone));
+      if ((this.#keys.get(key) ?? entry.key) !== entry.key)
+        this.violations.push(`${key} has two keys`);
+      this.#keys.set(key, entry.key);
       // A stalled worker with an older fence cannot know of the commit.
       if (first && entry.fence >= first.fence) this.violations.push(`${key} ran after its commit`);
     } else if (first === undefined) this.commits.set(key, entry);
@@ -135,27 +147,35 @@ async function retrying<Value>(call: () => Promise<Value>): Promise<Value> {
 }
 
 /** Never resends an acknowledged event, so a lost one leaves its order waiting. */
-async function approve(id: string): Promise<void> {
+async function decide(id: string, isApproved: boolean): Promise<void> {
   try {
-    await retrying(() => client.sendEvent(id, "approval", `approved ${id}`));
+    await retrying(() => client.sendEvent(id, "approval", isApproved && `approved ${id}`));
   } catch (error) {
     journal.read();
     const wasDelivered =
-      error instanceof RefusedError && journal.resultOf(id, "ship") !== undefined;
+      error instanceof RefusedError &&
+      (journal.resultOf(id, "ship") !== undefined || journal.undone.has(id));
     if (!wasDelivered) journal.violations.push(`approving ${id} failed: ${String(error)}`);
   }
 }
 
-test("all orders finish, no committed step runs again and no event is lost", async () => {
+test("all orders finish or roll back, no committed step runs again, and no key or event is lost", async () => {
   await retrying(() => client.queues.pause("default"));
   const submit = (index: number) =>
     retrying(() => client.submit("order", null, { idempotencyKey: `order-${index}` }));
   const orders = await Promise.all(Array.from({ length: ORDERS }, (_, index) => submit(index)));
   const ids = orders.map(({ id }) => id);
+  const rejected = new Set(ids.filter((_, index) => index % (ORDERS / REJECTED_ORDERS) === 0));
+  const approve = (id: string) => decide(id, !rejected.has(id));
   // A dependent task preserves the results when Redis is wiped. It runs after the last fault.
   await retrying(() => client.queues.pause("audit"));
   const audit = await retrying(() =>
-    client.submit("audit", null, { queue: "audit", after: ids, idempotencyKey: "audit" }),
+    client.submit("audit", null, {
+      queue: "audit",
+      after: ids,
+      onDependencyFailure: "run",
+      idempotencyKey: "audit",
+    }),
   );
   // Events arrive before the order starts, as it suspends, or during a later fault.
   const third = (remainder: number): Set<string> =>
@@ -187,7 +207,7 @@ test("all orders finish, no committed step runs again and no event is lost", asy
     await waitFor(fault, () => inject(fault), TIMEOUT_MS);
   }
   approvals.push(...[...late].map(approve));
-  await waitForCommittedSteps(3 * ORDERS);
+  await waitForCommittedSteps(STEPS);
   await Promise.all(approvals);
   await retrying(() => client.queues.resume("audit"));
   const results = await audit.result({ timeoutMs: TIMEOUT_MS });
@@ -199,6 +219,10 @@ test("all orders finish, no committed step runs again and no event is lost", asy
       const [reserve, charge, ship] = ["reserve", "charge", "ship"].map((name) =>
         journal.resultOf(id, name),
       );
+      expect([...(journal.undone.get(id) ?? [])], id).toEqual(
+        rejected.has(id) ? [charge, reserve] : [],
+      );
+      if (rejected.has(id)) return { id, status: "dead" };
       return {
         id,
         status: "completed",
@@ -206,7 +230,7 @@ test("all orders finish, no committed step runs again and no event is lost", asy
       };
     }),
   );
-  expect(journal.executions, "the faults interrupted some steps").toBeGreaterThan(3 * ORDERS);
+  expect(journal.executions, "the faults interrupted some steps").toBeGreaterThan(STEPS);
   const verified = await waitFor("the mesh can be audited", () =>
     mesh.http.expectOk("POST", "/cluster/verify"),
   );

@@ -1,4 +1,4 @@
-// What the simulated sagas cannot show: trees of children, progress and limits, on a real mesh.
+// What the conformance cases do not show: cancelled trees, progress and large results.
 import type { Client } from "taskmesh/client";
 import { startTestMesh, type TestMesh } from "taskmesh/testing";
 import {
@@ -8,7 +8,7 @@ import {
   workflow,
 } from "taskmesh/worker";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
-import { Provider, type Receipt } from "../../simulation/handlers/provider.js";
+import { type Faults, Provider } from "../../e2e/conformance/workflows/provider.js";
 import { waitFor } from "../../support/wait-for.js";
 
 let mesh: TestMesh;
@@ -31,21 +31,26 @@ const waiting = (id: () => string, event: string) =>
   );
 
 /** An order whose shipment, which `fulfil` may invoke in turn, is packed and waits for its pickup. */
-async function startOrder(child: "ship" | "fulfil") {
-  const state = { provider: new Provider(), shipment: "", failsUnpack: false };
+async function startOrder(child: "ship" | "fulfil", faults: Faults = {}) {
+  const state = { provider: new Provider(faults), shipment: "" };
+  const request = async (action: string, { idempotencyKey }: StepContext) => {
+    const response = await state.provider.serve(action, idempotencyKey);
+    if ("error" in response) throw new NonRetryableError(response.error);
+    return String(response.value);
+  };
   const act = (ctx: HandlerContext, name: string) =>
-    ctx.step(name, (step) => state.provider.perform(name, step.idempotencyKey), {
-      undo: (receipt: Receipt, step: StepContext) => {
-        if (name === "pack" && state.failsUnpack) throw new NonRetryableError("unavailable");
-        state.provider.reverse(receipt, step.idempotencyKey);
-      },
+    ctx.step(name, (step) => request(name, step), {
+      undo: (receipt, step) => request(`undo ${receipt}`, step),
     });
+  const recall = (_: unknown, step: StepContext) => request("recall", step);
   await mesh.startWorker({
     concurrency: 1,
     log: () => undefined,
     handlers: {
-      order: workflow((_, ctx) => act(ctx, "charge").then(() => ctx.invoke(child))),
-      fulfil: workflow((_, ctx) => ctx.invoke("ship")),
+      order: workflow((_, ctx) =>
+        act(ctx, "charge").then(() => ctx.invoke(child, null, { undo: recall })),
+      ),
+      fulfil: workflow((_, ctx) => ctx.invoke("ship", null, { undo: recall })),
       ship: workflow(async ({ id }, ctx) => {
         state.shipment = id;
         await act(ctx, "pack");
@@ -75,31 +80,29 @@ test.for([
       status: "cancelled",
       rollback: { state: "finished" },
     });
-    expect(provider.ledger.splice(0)).toEqual(["charge", "pack", "undo pack", "undo charge"]);
+    expect(provider.log).toEqual(["charge", "pack", "undo pack", "undo charge"]);
     await client.retry(id, { dependents: isTree });
     await waiting(() => shipment, "pickup");
     await client.sendEvent(shipment, "pickup", true);
     expect((await finished(id)).status).toBe("completed");
-    expect(provider.ledger).toEqual(["charge", "pack", "ship"]);
+    expect(provider.log.slice(4)).toEqual(["charge", "pack", "ship"]);
   },
 );
 
-test.for(["ship", "fulfil"] as const)(
-  "a rollback fails until that under %s has finished",
-  async (child) => {
-    const order = Object.assign(await startOrder(child), { failsUnpack: true });
+test("a failed undo two levels down stops the rollback, until its task is retried", async () => {
+  const { id, provider, shipment } = await startOrder("fulfil", { "undo pack": ["decline"] });
 
-    await client.cancel(order.id);
+  await client.cancel(id);
 
-    expect((await finished(order.id)).error?.message).toContain(
-      `the rollback of child ${order.shipment} failed`,
-    );
-    order.failsUnpack = false;
-    for (const id of [order.shipment, order.id]) await client.retry(id);
-    expect((await finished(order.id)).status).toBe("cancelled");
-    expect(order.provider.active.size).toBe(0);
-  },
-);
+  expect(await finished(id)).toMatchObject({ status: "dead", stopped: true });
+  expect(provider.effects).toEqual(["charge", "pack"]);
+  await expect
+    .poll(async () => (await fetch(`${mesh.gateway}/attention`)).json())
+    .toMatchObject({ problems: [{ kind: "stopped", count: 1, taskId: shipment }] });
+  await client.retry(shipment);
+  expect((await finished(id)).status).toBe("cancelled");
+  expect(provider.log.slice(-2)).toEqual(["undo pack", "undo charge"]);
+});
 
 test("progress neither disappears nor moves back when a workflow resumes", async () => {
   const report = workflow(async (_, ctx) => {

@@ -21,6 +21,7 @@ export const GATE = [
     "languages/celery-basics",
     "languages/shared-queue/",
     "conformance/sdks",
+    "conformance/workflows.test",
     "compatibility/previous-release",
     "compatibility/rolling-upgrade",
     "process/leader-crash",

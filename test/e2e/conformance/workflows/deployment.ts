@@ -1,120 +1,164 @@
-// Runs all cases on one SDK's worker, which is killed once, when every case has finished or waits for that.
-// A program calls a service by sending the line `[case, task ID, action]`, and gets `{value}` or `{error}`.
+// One interpreter's worker process, and the services that its handlers call. Many runs share it.
+//
+// A handler reads its programs from the file `FOLDER/RUN.json` when it starts. For each request it opens a connection,
+// sends the line `[run, request]`, and reads the response until the connection closes.
 import { type ChildProcess, spawn } from "node:child_process";
-import { EventEmitter, once } from "node:events";
+import { once } from "node:events";
+import { mkdtempSync, renameSync, writeFileSync } from "node:fs";
 import { type AddressInfo, createServer, type Socket } from "node:net";
+import path from "node:path";
 import { createInterface } from "node:readline";
 import { plainEnvironment } from "../../../support/built-cli.js";
 import type { MeshProcess } from "../../../support/mesh-process.js";
 import { waitFor } from "../../../support/wait-for.js";
-import { type Case, Run } from "./run.js";
+import type { Sdk } from "./case.js";
+import type { Release } from "./program.js";
+import type { Response } from "./provider.js";
+
+export type Request =
+  | { readonly op: "call"; readonly action: string; readonly key: string | null }
+  | { readonly op: "read"; readonly name: string; readonly except: string | null };
+
+type Service = (request: Request) => Promise<Response>;
+
+const INTERPRETERS: Record<Sdk, string> = {
+  typescript: "./interpreters/typescript.mjs",
+  "python-async": "./interpreters/python_async.py",
+  "python-blocking": "./interpreters/python_blocking.py",
+};
+
+export interface DeploymentOptions {
+  readonly sdk: Sdk;
+  readonly python: string;
+  /** The worker is killed once this many runs have asked for it, or all that are active. */
+  readonly killQuorum?: number;
+  /** Further arguments of the interpreter. */
+  readonly flags?: readonly string[];
+}
 
 export class Deployment {
-  /** How each case ended, by its name. These never reject. */
-  readonly outcomes = new Map<string, Promise<object>>();
-  readonly #runs = new Map<string, Run>();
-  readonly #busy = new Set<string>();
-  readonly #events = new EventEmitter();
-  readonly #replaced = once(this.#events, "replaced");
-  readonly #services = createServer((socket) => this.#accept(socket));
+  /** Distinguishes its task types from those of other deployments on the mesh. */
+  readonly prefix: string;
+  kills = 0;
+  readonly #mesh: MeshProcess;
+  readonly #options: DeploymentOptions;
+  readonly #folder: string;
+  readonly #server = createServer((socket) => this.#accept(socket));
+  readonly #services = new Map<string, Service>();
+  /** What each run that has asked for a kill does while no worker runs. */
+  readonly #killRequests: (() => Promise<void>)[] = [];
   #worker: ChildProcess | undefined;
-  #stderr = "";
+  #isRestarting = false;
+  #runCount = 0;
+  #activeRuns = 0;
 
-  constructor(
-    readonly mesh: MeshProcess,
-    readonly sdk: string,
-    readonly command: readonly string[],
-  ) {}
-
-  /** Resolves once every case is submitted. */
-  async start(cases: readonly (readonly [string, Case])[]): Promise<void> {
-    await once(this.#services.listen(0, "127.0.0.1"), "listening");
-    const worker = this.#spawn("old");
-    await waitFor(
-      "the worker connects or exits",
-      async () =>
-        worker.exitCode !== null ||
-        (await this.mesh.http.workers()).some(({ pid }) => pid === worker.pid),
-    );
-    if (worker.exitCode !== null) throw new Error(`the worker exited: ${this.#stderr}`);
-    for (const [name, spec] of cases) this.outcomes.set(name, this.#run(name, spec));
-    await Promise.allSettled(Array.from(this.#runs.values(), ({ id }) => id));
+  private constructor(mesh: MeshProcess, options: DeploymentOptions) {
+    this.#mesh = mesh;
+    this.#options = options;
+    this.#folder = mkdtempSync(path.join(mesh.folder, `${options.sdk}-`));
+    this.prefix = path.basename(this.#folder);
   }
 
-  close(): void {
-    this.#busy.clear();
-    this.#worker?.removeAllListeners("exit").kill("SIGKILL");
-    this.#services.close();
+  static async start(mesh: MeshProcess, options: DeploymentOptions): Promise<Deployment> {
+    const deployment = new Deployment(mesh, options);
+    await once(
+      deployment.#server.listen({ host: "127.0.0.1", backlog: 4_096, port: 0 }),
+      "listening",
+    );
+    await deployment.#startWorker();
+    return deployment;
   }
 
-  async #run(name: string, spec: Case): Promise<object> {
-    const { http } = this.mesh;
-    const submitted = http.submit({
-      type: `${this.sdk}.${spec.program}`,
-      data: { run: name, wait_ms: spec.waitMs },
-      backoff: { type: "fixed", delayMs: spec.backoffMs ?? 10 },
-    });
-    const run = new Run(
-      http,
-      submitted.then(({ id }) => id),
-      spec,
-      async () => {
-        this.#markIdle(name);
-        await this.#replaced;
-      },
-    );
-    this.#runs.set(name, run);
-    this.#busy.add(name);
+  /** Serves the requests of one run, whose name `body` receives. */
+  async host<T>(service: Service, body: (run: string) => Promise<T>): Promise<T> {
+    const run = String((this.#runCount += 1));
+    this.#services.set(run, service);
+    this.#activeRuns += 1;
     try {
-      await submitted;
-      await spec.drive?.(run);
-      const { status, error } = await run.finished();
-      return { status, error: error?.message, calls: run.calls, mails: run.mails.toSorted() };
-    } catch (error) {
-      return { error, calls: run.calls, mails: run.mails };
+      return await body(run);
     } finally {
-      this.#markIdle(name);
+      this.#activeRuns -= 1;
+      this.#killIfDue();
     }
   }
 
-  #markIdle(name: string): void {
-    if (!this.#busy.delete(name) || this.#busy.size > 0) return;
-    this.#worker?.once("exit", () => {
-      this.#spawn("new");
-      this.#events.emit("replaced");
-    });
-    this.#worker?.kill("SIGKILL");
+  publish(run: string, release: Release): void {
+    const file = path.join(this.#folder, `${run}.json`);
+    writeFileSync(`${file}.new`, JSON.stringify(release));
+    renameSync(`${file}.new`, file);
   }
 
-  #spawn(release: "old" | "new"): ChildProcess {
-    const [program = "", ...args] = this.command;
-    const { port } = this.#services.address() as AddressInfo;
-    args.push(`127.0.0.1:${String(this.mesh.ports[1])}`, String(port), this.sdk, release);
-    this.#worker = spawn(program, args, {
-      cwd: import.meta.dirname,
-      env: plainEnvironment(),
-      stdio: ["ignore", "ignore", "pipe"],
+  /** Resolves once the worker has been killed and `meanwhile` has finished. The next worker starts after that. */
+  kill(meanwhile: () => Promise<void>): Promise<void> {
+    return new Promise((resolve, reject) => {
+      this.#killRequests.push(() => meanwhile().then(resolve, reject));
+      this.#killIfDue();
     });
-    this.#worker.stderr?.on("data", (chunk: Buffer) => (this.#stderr += chunk.toString()));
-    return this.#worker;
+  }
+
+  close(): void {
+    this.#worker?.kill("SIGKILL");
+    this.#server.close();
+  }
+
+  #killIfDue(): void {
+    const quorum = Math.min(this.#activeRuns, this.#options.killQuorum ?? Infinity);
+    if (!this.#isRestarting && this.#killRequests.length >= Math.max(1, quorum))
+      void this.#restart();
+  }
+
+  async #restart(): Promise<void> {
+    this.#isRestarting = true;
+    const requests = this.#killRequests.splice(0);
+    if (this.#worker?.kill("SIGKILL")) await once(this.#worker, "exit");
+    this.kills += 1;
+    await Promise.all(requests.map((meanwhile) => meanwhile()));
+    if (!this.#server.listening) return;
+    await this.#startWorker();
+    this.#isRestarting = false;
+    this.#killIfDue();
+  }
+
+  async #startWorker(): Promise<void> {
+    const { sdk, python, flags = [] } = this.#options;
+    const { port } = this.#server.address() as AddressInfo;
+    const nodes = `127.0.0.1:${String(this.#mesh.ports[1])}`;
+    const worker = spawn(
+      sdk === "typescript" ? process.execPath : python,
+      [INTERPRETERS[sdk], nodes, String(port), this.#folder, ...flags],
+      {
+        cwd: import.meta.dirname,
+        env: plainEnvironment({ PYTHONDONTWRITEBYTECODE: "1" }),
+        stdio: ["ignore", "ignore", "pipe"],
+      },
+    );
+    this.#worker = worker;
+    let stderr = "";
+    worker.stderr.on("data", (chunk: Buffer) => (stderr += chunk.toString()));
+    // Nothing can pass after this, so it fails the file.
+    worker.once("exit", (code) => {
+      if (!worker.killed)
+        throw new Error(`the ${sdk} worker exited with ${code}: ${stderr.slice(-5_000)}`);
+    });
+    await waitFor(
+      "the worker is connected",
+      async () =>
+        worker.killed || (await this.#mesh.http.workers()).some(({ pid }) => pid === worker.pid),
+    );
   }
 
   #accept(socket: Socket): void {
     const lines = createInterface(socket);
-    // The kill resets the connections of held calls.
-    for (const source of [socket, lines] as EventEmitter[])
-      source.on("error", () => socket.destroy());
+    // A kill resets the connections of held requests.
+    socket.on("error", () => socket.destroy());
+    lines.on("error", () => socket.destroy());
     lines.once("line", (line) => {
       // Another test's gRPC client can still be connecting to a server that had this port before.
       if (!line.startsWith("[")) return void socket.destroy();
-      const [name, taskId, action] = JSON.parse(line) as [string, string, string];
-      this.#runs
-        .get(name)
-        ?.serve(taskId, action)
-        .then(
-          (value) => socket.end(JSON.stringify({ value })),
-          (error: unknown) => socket.end(JSON.stringify({ error: String(error) })),
-        );
+      const [run, request] = JSON.parse(line) as [string, Request];
+      void this.#services
+        .get(run)?.(request)
+        .then((response) => socket.end(JSON.stringify(response)));
     });
   }
 }

@@ -1,138 +1,171 @@
-// One case of the workflow table in one SDK: its task, the services that it calls, and their faults.
-import type { TaskJson } from "../../../../src/contract/resources/task.js";
-import type { MeshHttp } from "../../../support/mesh-http.js";
+// One task of a case or a generated saga: its provider, its releases, and the actions of its users and operators.
+import type { Client, Task } from "taskmesh/client";
+import { expect } from "vitest";
 import { waitFor } from "../../../support/wait-for.js";
+import type { Action, Case, HandlerKind, Outcome } from "./case.js";
+import type { Deployment, Request } from "./deployment.js";
+import { type Json, type Release, step } from "./program.js";
+import { Provider, type Response } from "./provider.js";
 
-export interface Case {
-  readonly program: string;
-  /** The duration of the program's sleeps and timeouts. */
-  readonly waitMs?: number;
-  readonly backoffMs?: number;
-  /** Each entry fails one call of that action. */
-  readonly failures?: readonly string[];
-  /** The worker is killed during the first call of this action. */
-  readonly killAt?: string;
-  /** What happens elsewhere during a successful call of an action. */
-  readonly during?: Readonly<Record<string, (run: Run) => Promise<void>>>;
-  /** What users and operators do after the submission. */
-  readonly drive?: (run: Run) => Promise<void>;
-  /** Every call of the task in order, including those that fail. */
-  readonly calls: readonly string[];
-  /** Every call of its children, sorted. */
-  readonly mails?: readonly string[];
-  /** The error with which the task dies. Without one, it completes. */
-  readonly error?: RegExp;
-  readonly isCancelled?: boolean;
+/** Only a guard against hangs. */
+const TIMEOUT_MS = Number(process.env["WORKFLOW_TIMEOUT_MS"] ?? 120_000);
+
+export type Setup = Pick<Case, "main" | "children" | "deploys" | "world" | "faults" | "task">;
+
+export interface Target {
+  readonly client: Client;
+  readonly deployment: Deployment;
 }
 
-const isFinished = ({ status }: TaskJson) => ["completed", "dead", "cancelled"].includes(status);
-
 export class Run {
-  readonly calls: string[] = [];
-  readonly mails: string[] = [];
-  readonly responses = new Map([
-    ["unsent", "a b c"],
-    ["list", "a b c"],
-    ["charge", "payment"],
-    ["lookup", "typo"],
-    ["think question", "search"],
-    ["search", "link"],
-    ["think link", "fetch"],
-    ["fetch", "page"],
-    ["think page", "done"],
-  ]);
-  readonly #failures: string[];
-  #killAt: string | undefined;
+  readonly provider: Provider;
+  readonly submittedAtMs = Date.now();
+  id = "";
+  readonly client: Client;
+  readonly #deployment: Deployment;
+  readonly #world: Map<string, Json>;
+  readonly #deploys: Release[];
+  #release: Release;
+  #name = "";
 
-  /** @param requestKill resolves once the worker has been killed and replaced by the new release */
   constructor(
-    readonly http: MeshHttp,
-    readonly id: Promise<string>,
-    readonly spec: Case,
-    readonly requestKill: () => Promise<void>,
+    { client, deployment }: Target,
+    readonly setup: Setup,
   ) {
-    this.#failures = [...(spec.failures ?? [])];
-    this.#killAt = spec.killAt;
+    this.client = client;
+    this.#deployment = deployment;
+    this.provider = new Provider(setup.faults);
+    this.#world = new Map(Object.entries(setup.world ?? {}));
+    this.#deploys = [...(setup.deploys ?? [])];
+    const mail = step("mail", { does: "mail {item}" });
+    this.#release = { mail, main: setup.main, ...setup.children };
   }
 
-  async serve(callerId: string, action: string): Promise<string> {
-    // The query runs outside steps, so any number of replays may repeat it.
-    if (action !== "unsent") (action.startsWith("mail ") ? this.mails : this.calls).push(action);
-    if (action === this.#killAt) {
-      this.#killAt = undefined;
-      await this.deploy(callerId);
-      throw new Error("the caller was killed");
-    }
-    if (this.#failures.includes(action)) {
-      this.#failures.splice(this.#failures.indexOf(action), 1);
-      throw new Error(`${action} is unavailable`);
-    }
-    if (action.startsWith("mark ")) {
-      const rows = this.responses.get("unsent")?.split(" ") ?? [];
-      this.responses.set("unsent", rows.filter((row) => action !== `mark ${row}`).join(" "));
-    }
-    await this.spec.during?.[action]?.(this);
-    return this.responses.get(action) ?? "";
-  }
-
-  /** Replaces the worker once no task except `heldId` can be interrupted. */
-  async deploy(heldId?: string): Promise<void> {
-    if (heldId !== (await this.id))
-      await this.#until("is idle", (task) => isFinished(task) || task.status === "scheduled");
-    await this.#childrenFinished(heldId);
-    await this.requestKill();
-  }
-
-  async suspended(): Promise<void> {
-    await this.#until("waits for an event", (task) => (task.suspension?.events.length ?? 0) > 0);
-  }
-
-  async finished(): Promise<TaskJson> {
-    const task = await this.#until("finishes", isFinished, "?wait=20s");
-    await this.#childrenFinished();
-    return task;
-  }
-
-  /** Sends each value as an event whose ID is that value. */
-  async say(...texts: readonly string[]): Promise<void> {
-    for (const text of texts) await this.#post(`events/message?eventId=${text}`, text);
-  }
-
-  async cancel(): Promise<void> {
-    await this.http.expectOk("DELETE", `/tasks/${await this.id}`);
-  }
-
-  approve(): Promise<void> {
-    return this.#post("events/approval", "yes");
-  }
-
-  /** Waits until the task is dead, and retries it. */
-  async retry(query = ""): Promise<void> {
-    await this.finished();
-    this.calls.push("(retry)");
-    await this.#post(`retry${query}`);
-  }
-
-  async #post(route: string, body?: string): Promise<void> {
-    await this.http.expectOk("POST", `/tasks/${await this.id}/${route}`, JSON.stringify(body));
-  }
-
-  #until(what: string, holds: (task: TaskJson) => boolean, query = ""): Promise<TaskJson> {
-    return waitFor(
-      `the task ${what}`,
-      async () => {
-        const task = await this.http.expectOk<TaskJson>("GET", `/tasks/${await this.id}${query}`);
-        return holds(task) && task;
+  /** Submits the task, and serves it until `drive` has finished. */
+  start<T>(kind: HandlerKind, drive: () => Promise<T>): Promise<T> {
+    return this.#deployment.host(
+      (request) => this.#serve(request),
+      async (run) => {
+        this.#name = run;
+        this.#deployment.publish(run, this.#release);
+        const { backoffMs = 10, ...options } = this.setup.task ?? {};
+        const data = { run, program: "main", item: "" };
+        const backoff = { type: "fixed", delayMs: backoffMs } as const;
+        const type = `${this.#deployment.prefix}.${kind}`;
+        this.id = (await this.client.submit(type, data, { ...options, backoff })).id;
+        return drive();
       },
-      120_000,
     );
   }
 
-  async #childrenFinished(exceptId?: string): Promise<void> {
-    const route = `/tasks?parent=${await this.id}`;
-    const { tasks } = await this.http.expectOk<{ tasks: TaskJson[] }>("GET", route);
-    for (const child of tasks) {
-      if (child.id !== exceptId && !isFinished(child)) await this.http.waitUntilFinished(child.id);
+  async perform(script: readonly Action[]): Promise<void> {
+    for (const action of script) {
+      const rejection = "rejection" in action ? action.rejection : undefined;
+      if (rejection === undefined) await this.#perform(action);
+      else await expect(this.#perform(action)).rejects.toThrow(new RegExp(rejection));
     }
   }
+
+  finished(id = this.id): Promise<Task> {
+    return this.client.wait(id, { timeoutMs: TIMEOUT_MS });
+  }
+
+  /** Each is followed by its own descendants. The newest child comes first. */
+  async descendants(id = this.id): Promise<Task[]> {
+    const found: Task[] = [];
+    for await (const child of this.client.list({ parent: id }))
+      found.push(child, ...(child.children === null ? [] : await this.descendants(child.id)));
+    return found;
+  }
+
+  /** Waits for the task and its `mail` children. Other children are covered by the task's own waits. */
+  async settled(id = this.id): Promise<Task> {
+    const task = await this.finished(id);
+    if (task.children === null) return task;
+    for (const child of await this.descendants(id))
+      if (programOf(child) === "mail" && child.finishedAt === null) await this.finished(child.id);
+    return task;
+  }
+
+  async #perform(action: Action): Promise<unknown> {
+    const { client, provider } = this;
+    const id = action.child === undefined ? this.id : await this.#childId(action.child);
+    switch (action.do) {
+      case "awaitSuspension":
+        return this.#awaitSuspension(id, action.on);
+      case "awaitRequest":
+        return waitFor(
+          `${action.action} is requested`,
+          () => provider.requestedAtMs.has(action.action),
+          TIMEOUT_MS,
+        );
+      case "awaitOutcome":
+        expect(outcomeOf(await this.settled(id))).toMatchObject(matcherOf(action.outcome));
+        return provider.log.push(`(${action.outcome.status})`);
+      case "release":
+        provider.release(action.action);
+        return;
+      case "change":
+        return this.#world.set(action.name, action.value);
+      case "send":
+        return client.sendEvent(id, action.name, action.value, { eventId: action.eventId });
+      case "cancel":
+        return client.cancel(id, { descendants: action.descendants });
+      case "kill":
+        return this.#deployment.kill(() => this.perform(action.meanwhile));
+      case "deploy":
+        this.#release = { ...this.#release, ...this.#deploys.shift() };
+        this.#deployment.publish(this.#name, this.#release);
+        return;
+      case "retry":
+        return client.retry(id, { failed: action.failed, fromStep: action.fromStep });
+      case "resolve":
+        return client.resolve(id, { step: action.step, done: action.done, value: action.value });
+    }
+  }
+
+  async #awaitSuspension(id: string, on: string): Promise<void> {
+    const probe = async (): Promise<Task | false> => {
+      const task = await this.client.get(id);
+      const { events = [], sleeps = [], children = false } = task.suspension ?? {};
+      const isWaiting = on === "children" ? children : [...events, ...sleeps].includes(on);
+      // A finished child may be about to be retried.
+      return (isWaiting || (task.finishedAt !== null && id === this.id)) && task;
+    };
+    const task = await waitFor(`the task waits for ${on}`, probe, TIMEOUT_MS);
+    if (task.finishedAt !== null) throw new Error(`the task finished instead of waiting for ${on}`);
+  }
+
+  #childId(program: string): Promise<string> {
+    const probe = async () => (await this.descendants()).find((one) => programOf(one) === program);
+    return waitFor(`a child runs ${program}`, probe, TIMEOUT_MS).then(({ id }) => id);
+  }
+
+  #serve(request: Request): Promise<Response> {
+    if (request.op === "call") return this.provider.serve(request.action, request.key);
+    const { name, except } = request;
+    const value = this.#world.get(name) ?? null;
+    const isLeft = (row: string) => this.provider.receiptOf(`${except} ${row}`) === undefined;
+    return Promise.resolve({ value: except === null ? value : (value as string[]).filter(isLeft) });
+  }
+}
+
+export function programOf({ data }: Task): string {
+  return (data as { program: string }).program;
+}
+
+export function outcomeOf({ status, stopped, error, result }: Task): Outcome {
+  return {
+    status: (stopped === true ? "stopped" : status) as Outcome["status"],
+    message: error?.message,
+    result: result as Json,
+  };
+}
+
+export function matcherOf({ status, message, result }: Outcome): object {
+  return {
+    status,
+    ...(message !== undefined && { message: expect.stringMatching(message) as unknown }),
+    ...(result !== undefined && { result }),
+  };
 }
