@@ -1,5 +1,6 @@
 // Rules for what the CLI, the dashboard and error messages show. This module must run in a browser.
 import type { AttemptJson, TaskJson } from "./resources/task.js";
+import type { STOPPED_ERROR } from "./workflow/journal.js";
 
 /** The filter parameters of `GET /tasks`. */
 export const TASK_FILTERS = [
@@ -66,6 +67,11 @@ export function rollingBackSuffix(count: number): string {
 /** A task's state for display. */
 export function shownStatus({ status, stopped }: Pick<TaskJson, "status" | "stopped">): string {
   return stopped === true ? "stopped" : status;
+}
+
+/** Whether a rule has stopped the task. Its error then has the remedy, and the SDK's own stack trace. */
+export function hasStopError({ error }: Pick<TaskJson, "error">): boolean {
+  return error?.name === ("TaskStoppedError" satisfies typeof STOPPED_ERROR);
 }
 
 /** An attempt's outcome for display. A worker reports the end of a rollback as a suspension. */

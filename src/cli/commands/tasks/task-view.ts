@@ -4,11 +4,10 @@ import { errorLines, errorSummary } from "../../../contract/error-text.js";
 import { bullmqOptionsOf } from "../../../contract/jobs.js";
 import { debounceText, retentionText } from "../../../contract/option-text.js";
 import { attemptErrorText } from "../../../contract/worker-protocol.js";
-import { STOPPED_ERROR } from "../../../contract/workflow/journal.js";
 import { objectOf, objectsOf, textOf } from "../../../tooling/gateway-client.js";
 import { truncate, formatPairs, paintStatus } from "../../terminal/output.js";
 import { type Column, table, relativeTime, timeOfDay } from "../../terminal/table.js";
-import { shownOutcome } from "../../../contract/presentation.js";
+import { hasStopError, shownOutcome } from "../../../contract/presentation.js";
 
 const MAX_CELL_LENGTH = 40;
 
@@ -143,8 +142,7 @@ export function taskDetails(task: TaskJson, stopLines: readonly string[] = []): 
 
 function failureLines(task: TaskJson, stopLines: readonly string[]): string[] {
   if (!task.error) return [];
-  // The stack of a stop is the SDK's own.
-  const stack = task.error.name === STOPPED_ERROR ? [] : stackLines(task);
+  const stack = hasStopError(task) ? [] : stackLines(task);
   return [...errorLines(task.error).map(textOf), ...stopLines, ...stack, ""];
 }
 

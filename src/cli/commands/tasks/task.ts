@@ -7,7 +7,7 @@ import type {
   TaskResultsJson,
 } from "../../../contract/resources/task.js";
 import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
-import { STOPPED_ERROR } from "../../../contract/workflow/journal.js";
+import { hasStopError } from "../../../contract/presentation.js";
 import { queryStringOf, textOf, objectsOf } from "../../../tooling/gateway-client.js";
 import {
   clientCommand,
@@ -68,8 +68,7 @@ async function showTask(id: string, options: TaskOptions): Promise<void> {
   }
   const { stopLines, failureLines } = await readStepProblems(task.id, options);
   printLines([...taskDetails(task, stopLines), ...failureLines]);
-  // The error of a stop has its remedy.
-  if (task.error?.name === STOPPED_ERROR && task.stopped === true) return;
+  if (hasStopError(task) && task.stopped === true) return;
   if (task.status === "dead" || task.rollback !== undefined) await showRemedy(task.id, options);
 }
 

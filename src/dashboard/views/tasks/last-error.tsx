@@ -1,7 +1,7 @@
 // The error of a task that has died or will be retried. The task page shows it once, at the top.
 import { errorLines } from "../../../contract/error-text.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import { STOPPED_ERROR } from "../../../contract/workflow/journal.js";
+import { hasStopError } from "../../../contract/presentation.js";
 import { StackTrace } from "../../components/stack-trace.js";
 
 /** Attempts and steps keep only the start of a long message, but at least this much. */
@@ -18,8 +18,7 @@ export function LastError({ task }: { readonly task: TaskJson }) {
   return (
     <section class="last-error" aria-label="Error">
       <p class="error-text">{text}</p>
-      {/* The stack of a stop is the SDK's own. */}
-      {error.name === STOPPED_ERROR ? null : <StackTrace stack={stack} shownText={text} />}
+      {hasStopError(task) ? null : <StackTrace stack={stack} shownText={text} />}
     </section>
   );
 }
