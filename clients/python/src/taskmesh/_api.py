@@ -14,21 +14,19 @@ from .errors import (
     InvalidEventError,
     NonRetryableError,
     RefusedError,
-    ReplayDivergedError,
     RetryAfterError,
     SoftTimeoutError,
-    StaleResultError,
     StepTimeoutError,
     TaskFailedError,
     TaskmeshError,
+    TaskStoppedError,
     TimedOutError,
     UnavailableError,
-    UndoFailedError,
-    UnstorableResultError,
 )
 from .listing import Listing
+from .steps.child_waits import Children, TaskResult
 from .steps.current_task import CurrentTask, current_task
-from .steps.family import Children, TaskResult
+from .steps.loop import new_event_loop
 from .steps.step_options import Step
 from .task_info import (
     AttemptInfo,
@@ -74,14 +72,12 @@ __all__ = [
     "QueueRetention",
     "Rate",
     "RefusedError",
-    "ReplayDivergedError",
     "Retention",
     "RetryAfterError",
     "RollbackInfo",
     "Schedule",
     "ScheduleSpec",
     "SoftTimeoutError",
-    "StaleResultError",
     "Step",
     "StepFailure",
     "StepInfo",
@@ -96,13 +92,13 @@ __all__ = [
     "TaskFailedError",
     "TaskInfo",
     "TaskResult",
+    "TaskStoppedError",
     "TaskmeshError",
     "TimedOutError",
     "Tls",
     "UnavailableError",
-    "UndoFailedError",
-    "UnstorableResultError",
     "Watch",
     "Worker",
     "current_task",
+    "new_event_loop",
 ]

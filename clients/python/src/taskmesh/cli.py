@@ -15,6 +15,7 @@ import time
 from .argument_secrets import mask_in_stderr
 from .client.app import App
 from .errors import TaskmeshError
+from .steps.loop import run_in_new_loop
 from .transport.writer import Writer
 from .worker.attempt_scope import flush_before_exit
 from .worker.pool_child import LOG_FORMAT
@@ -32,7 +33,7 @@ def main() -> None:
     logging.basicConfig(level=options.loglevel.upper(), format=LOG_FORMAT)
     try:
         worker = worker_of(find_app(options.app), options)
-        asyncio.run(run_until_signal(worker))
+        run_in_new_loop(run_until_signal(worker))
     except TaskmeshError as error:
         sys.exit(f"taskmesh: {error}")
     exit_if_stuck(worker)

@@ -69,16 +69,11 @@ class NonRetryableError(Exception):
     """Raise this in a handler to mark the task dead without further attempts."""
 
 
-class UndoFailedError(NonRetryableError):
-    """A rollback could not undo every step. A retry of the task continues the rollback."""
+class TaskStoppedError(NonRetryableError):
+    """A workflow cannot safely continue or roll back. The message has the remedy.
 
-
-class StaleResultError(NonRetryableError):
-    """A kept result holds a value of a step that was undone. It fails the task, even if caught."""
-
-
-class UnstorableResultError(NonRetryableError):
-    """A step has taken effect, but its result cannot be stored. A workflow cannot catch it."""
+    A handler cannot catch it, but middleware sees it, and the test helpers raise it.
+    """
 
 
 class ChildFailedError(Exception):
@@ -119,10 +114,6 @@ class SoftTimeoutError(Exception):
 
     def __init__(self, message: str = "the handler exceeded its soft time limit") -> None:
         super().__init__(message)
-
-
-class ReplayDivergedError(Exception):
-    """A replay cannot follow the record of earlier runs. It fails the attempt, even if caught."""
 
 
 class RetryAfterError(Exception):

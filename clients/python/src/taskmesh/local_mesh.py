@@ -2,50 +2,40 @@
 
 from __future__ import annotations
 
-import json
 import threading
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager
+from contextvars import ContextVar
 from functools import partial
 from typing import Any
 
 from .client.app import FALLBACK, App, Task
 from .client.handle import FINISHED
-from .errors import RefusedError
+from .errors import RefusedError, TaskStoppedError
 from .gen import task_pb2 as pb
-from .gen.external_worker_service_pb2 import TaskToRun
+from .gen.steps_pb2 import Suspension
 from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
-from .steps.current_task import CurrentTask, current_task, running
+from .gen.workflow_pb2 import CALL_KIND_CHILDREN, CALL_KIND_INVOKE
+from .memory_mesh import MemoryMesh
+from .steps.current_task import parent_engine
 from .steps.mode import Mode, block_on
-from .steps.workflow.local_steps import LocalSteps, invoked_from
-from .steps.workflow.policy import Policy
-from .task_info import TaskInfo, time_of
+from .steps.scope import setting
+from .task_info import TaskInfo
 from .times import now_ms
-from .transport.channel import Channels
-from .transport.connection import Connection
 from .transport.forks import PerProcess
 from .transport.mesh import Mesh
 from .transport.writes import new_id
 from .validation import DEFAULT_DATA_LIMIT_BYTES
-from .worker.attempt import failure_of, result_of
+from .worker.attempt import failure_of
 
 #: Older tasks are forgotten, so that a long-running process does not grow.
 MAX_TASKS = 10_000
-DEFAULT_MAX_ATTEMPTS = 3
-DEFAULT_PRIORITY = 5
+
+#: The tasks that have died during the outermost call that runs tasks, with their errors.
+_deaths: ContextVar[list[tuple[pb.Task, Exception]]] = ContextVar("taskmesh_deaths")
 
 
-class LocalTask(CurrentTask):
-    """The context of a task that runs in the submitter's process."""
-
-    _data = ""
-
-    @property
-    def data(self) -> Any:
-        return json.loads(self._data or "null")
-
-
-class LocalMesh(Connection):
+class LocalMesh(MemoryMesh):
     """Records submitted tasks, and runs them on the caller's thread.
 
     Delays, backoff, keys, queue limits and hard time limits do not apply.
@@ -54,9 +44,8 @@ class LocalMesh(Connection):
     is_local = True
 
     def __init__(self, app: App, *, is_eager: bool, propagate: bool = True) -> None:
-        super().__init__(["local"], Channels(), timeout=60)
+        super().__init__()
         self._app, self._is_eager, self._propagate = app, is_eager, propagate
-        self._tasks: dict[str, pb.Task] = {}
         self._unstarted: dict[str, pb.Task] = {}
         self._lock = threading.Lock()
 
@@ -69,11 +58,11 @@ class LocalMesh(Connection):
     def run_all(self) -> None:
         """Runs the tasks that have not started, including those that they submit."""
         while ids := list(self._unstarted):
-            self._run(ids)
+            block_on(self._run(ids, Mode.BLOCKING))
 
     async def arun_all(self) -> None:
         while ids := list(self._unstarted):
-            await self._arun(ids)
+            await self._run(ids, Mode.ASYNC)
 
     @property
     def mesh(self) -> Mesh:
@@ -86,39 +75,42 @@ class LocalMesh(Connection):
         return DEFAULT_DATA_LIMIT_BYTES
 
     def after_submitting(self, ids: Iterable[str]) -> None:
-        if self._is_eager or _is_invoked():
-            self._run(ids)
+        if self._is_eager:
+            block_on(self._run(ids, Mode.BLOCKING))
 
     async def aafter_submitting(self, ids: Iterable[str]) -> None:
-        if self._is_eager or _is_invoked():
-            await self._arun(ids)
+        """A workflow would see this as I/O, so its tasks run once it waits or finishes."""
+        engine = parent_engine(self)
+        if self._is_eager and not (engine and engine.run.loop and engine.needs_own_loop):
+            await self._run(ids, Mode.ASYNC)
+
+    async def run_awaited(self, id: str, is_async: bool, is_invoked: bool = False) -> None:
+        mode = Mode.ASYNC if is_async else Mode.BLOCKING
+        if is_invoked:
+            with setting(_deaths, []):
+                await self._run([id], mode)
+        elif self._is_eager:
+            await self._run([id], mode)
 
     async def submit(self, task: SubmitTaskRequest) -> SubmitTaskResponse:
         task.id = task.id or new_id()
-        given = {field.name: value for field, value in task.ListFields()}
-        fields: dict[str, Any] = {
-            "queue": "default",
-            "priority": DEFAULT_PRIORITY,
-            "max_attempts": DEFAULT_MAX_ATTEMPTS,
-            **{name: given[name] for name in given.keys() & pb.Task.DESCRIPTOR.fields_by_name},
-        }
-        stored = pb.Task(**fields, status=pb.TASK_STATUS_PENDING, created_at_ms=now_ms())
-        if task.delay_ms:
-            stored.run_at_ms = stored.created_at_ms + task.delay_ms
         with self._lock:
-            self._tasks[stored.id] = self._unstarted[stored.id] = stored
+            if task.parent and task.id in self._tasks:
+                return SubmitTaskResponse()
+            stored = self._unstarted[task.id] = self._store(task)
+            if task.delay_ms:
+                stored.run_at_ms = stored.created_at_ms + task.delay_ms
             if len(self._tasks) > MAX_TASKS:
                 oldest = next(iter(self._tasks))
-                del self._tasks[oldest]
-                self._unstarted.pop(oldest, None)
+                for table in (self._tasks, self._unstarted, self._journals, self._children):
+                    table.pop(oldest, None)
         return SubmitTaskResponse(created=True)
 
     async def submit_atomic(self, tasks: Sequence[SubmitTaskRequest]) -> list[SubmitTaskResponse]:
         return [await self.submit(task) for task in tasks]
 
     async def get_task(self, id: str, wait: float, min_index: int, linearizable: bool) -> pb.Task:
-        if (stored := self._tasks.get(id)) is None:
-            raise RefusedError("not_found", f"task {id} does not exist")
+        stored: pb.Task = await super().get_task(id, wait, min_index, linearizable)
         if wait > 0 and stored.status not in FINISHED:
             raise RefusedError(
                 "not_run",
@@ -127,34 +119,42 @@ class LocalMesh(Connection):
             )
         return stored
 
-    def _run(self, ids: Iterable[str]) -> None:
-        """A task that fails does not keep the others from running."""
-        errors: list[Exception] = []
-        for stored in filter(None, map(self._take, ids)):
-            try:
-                task = self._handler(stored)
-                if task.is_async:
-                    self._app._run_blocking(partial(self._run_coroutine, task, stored))
+    async def _run(self, ids: Iterable[str], mode: Mode) -> None:
+        """A task that dies keeps no other from running. Only the outermost call raises its error."""
+        is_outermost = (deaths := _deaths.get(None)) is None
+        with setting(_deaths, deaths := [] if deaths is None else deaths):
+            for stored in filter(None, map(self._take, ids)):
+                if (task := self._handler(stored)).is_async == (mode is Mode.ASYNC):
+                    await self._run_task(task, stored, mode)
+                elif task.is_async:
+                    self._app._run_blocking(partial(self._run_task, task, stored, Mode.ASYNC))
                 else:
-                    self._run_function(task, stored)
-            except Exception as error:
-                errors.append(error)
-        if errors:
-            raise errors[0]
+                    work = self._run_task(task, stored, Mode.BLOCKING)
+                    await self._app._run_in_thread(partial(block_on, work))
+            while is_outermost and self._is_eager and self._unstarted:
+                await self._run(list(self._unstarted), mode)
+        for stored, error in deaths if is_outermost and self._propagate else ():
+            if not self._is_awaited(stored):
+                raise error
 
-    async def _arun(self, ids: Iterable[str]) -> None:
-        errors: list[Exception] = []
-        for stored in filter(None, map(self._take, ids)):
-            try:
-                task = self._handler(stored)
-                if task.is_async:
-                    await self._run_coroutine(task, stored)
-                else:
-                    await self._app._run_in_thread(partial(self._run_function, task, stored))
-            except Exception as error:
-                errors.append(error)
-        if errors:
-            raise errors[0]
+    def _is_awaited(self, stored: pb.Task) -> bool:
+        """Whether its parent has received its failure."""
+        calls = self._journals[stored.parent].calls.values() if stored.parent else ()
+        return any(
+            one.kind == CALL_KIND_CHILDREN
+            or (one.kind == CALL_KIND_INVOKE and one.child_id == stored.id)
+            for one in calls
+        )
+
+    async def _resume(
+        self, stored: pb.Task, suspension: Suspension, is_hopeless: bool, mode: Mode
+    ) -> None:
+        while suspension.children or suspension.child_ids:
+            family = self._related(stored.id, suspension.descendants)
+            if not (ids := [one.id for one in family if one.id in self._unstarted]):
+                break
+            await self._run(ids, mode)
+        await super()._resume(stored, suspension, is_hopeless, mode)
 
     def _take(self, id: str) -> pb.Task | None:
         """Returns the task, unless it has started or a dependency has cancelled it."""
@@ -175,82 +175,27 @@ class LocalMesh(Connection):
             )
         return self._app._handler(stored.type)
 
-    def _run_function(self, task: Task[..., Any], stored: pb.Task) -> None:
-        steps = _steps_of(task, stored)
+    async def _run_task(self, task: Task[..., Any], stored: pb.Task, mode: Mode) -> None:
         while stored.status not in FINISHED:
-            with self._attempt(task, stored, steps) as current:
-                try:
-                    with steps.attempt() if steps else nullcontext():
-                        stored.result = result_of(task, task._call(current))
-                except Exception as error:
-                    if steps and not current.will_retry(error):
-                        block_on(steps.roll_back(Mode.BLOCKING))
-                    raise
-
-    async def _run_coroutine(self, task: Task[..., Any], stored: pb.Task) -> None:
-        steps = _steps_of(task, stored)
-        while stored.status not in FINISHED:
-            with self._attempt(task, stored, steps) as current:
-                try:
-                    with steps.attempt() if steps else nullcontext():
-                        stored.result = result_of(task, await task._acall(current))
-                except Exception as error:
-                    if steps and not current.will_retry(error):
-                        await steps.roll_back(Mode.ASYNC)
-                    raise
-
-    @contextmanager
-    def _attempt(
-        self, task: Task[..., Any], stored: pb.Task, steps: LocalSteps | None
-    ) -> Iterator[CurrentTask]:
-        stored.attempts += 1
-        stored.status, stored.started_at_ms = pb.TASK_STATUS_RUNNING, now_ms()
-        current = LocalTask(
-            id=stored.id,
-            name=stored.type,
-            queue=stored.queue,
-            attempt=stored.attempts,
-            fence=stored.attempts,
-            concurrency_key=stored.concurrency_key or None,
-            max_attempts=stored.max_attempts,
-            priority=stored.priority,
-            metadata=dict(stored.metadata),
-            after=tuple(stored.after),
-            created_at=time_of(stored.created_at_ms),
-        )
-        current._data, current._retry_on = stored.data, task.retry_on
-        current._local_steps = steps
-        record = stored.history.add(attempt=stored.attempts, started_at_ms=stored.started_at_ms)
-        try:
-            with running(current), self._app._worker_chain.around(current):
-                yield current
-        except Exception as error:
-            stored.error.CopyFrom(failure_of(error).error)
-            record.outcome = pb.ATTEMPT_OUTCOME_FAILED
-            record.error, record.stack = stored.error.message, stored.error.stack
-            if not current.will_retry(error):
-                stored.status = pb.TASK_STATUS_DEAD
-                if self._propagate and not _is_invoked():
-                    raise
-        else:
-            stored.ClearField("error")
-            stored.status, record.outcome = pb.TASK_STATUS_COMPLETED, pb.ATTEMPT_OUTCOME_COMPLETED
-        finally:
+            stored.attempts += 1
+            stored.status, stored.started_at_ms = pb.TASK_STATUS_RUNNING, now_ms()
+            record = stored.history.add(attempt=stored.attempts, started_at_ms=stored.started_at_ms)
+            try:
+                stored.result = await self._attempt(task, stored, mode)
+            except Exception as error:
+                stored.error.CopyFrom(failure_of(error).error)
+                record.outcome = pb.ATTEMPT_OUTCOME_FAILED
+                record.error, record.stack = stored.error.message, stored.error.stack
+                if stored.status != pb.TASK_STATUS_FAILED:
+                    stored.status = pb.TASK_STATUS_DEAD
+                    stored.stopped = isinstance(error, TaskStoppedError)
+                    _deaths.get().append((stored, error))
+            else:
+                stored.ClearField("error")
+                stored.status = pb.TASK_STATUS_COMPLETED
+                record.outcome = pb.ATTEMPT_OUTCOME_COMPLETED
             record.finished_at_ms = now_ms()
-            if stored.status in FINISHED:
-                stored.finished_at_ms = record.finished_at_ms
-
-
-def _steps_of(task: Task[..., Any], stored: pb.Task) -> LocalSteps | None:
-    if task._step_defaults is None:
-        return None
-    assigned = TaskToRun(max_attempts=stored.max_attempts)
-    return LocalSteps(stored.id, Policy(assigned, task._step_defaults, task.retry_on))
-
-
-def _is_invoked() -> bool:
-    """Whether the submitter waits for the task, and receives its error as a ChildFailedError."""
-    return invoked_from.get() == current_task().id
+        stored.finished_at_ms = now_ms()
 
 
 def eager(app: App, *, propagate: bool = True) -> AbstractContextManager[LocalMesh]:

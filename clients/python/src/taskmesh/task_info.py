@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import Any, Literal, cast
 from uuid import UUID
 
-from .gen import steps_pb2, task_pb2
+from .gen import steps_pb2, task_pb2, workflow_pb2
 from .times import Duration
 
 Status = Literal["scheduled", "pending", "running", "completed", "failed", "dead", "cancelled"]
@@ -21,6 +21,12 @@ OUTCOMES: dict[int, str] = {
     number: name.removeprefix("ATTEMPT_OUTCOME_").lower()
     for name, number in task_pb2.AttemptOutcome.items()
     if number != task_pb2.ATTEMPT_OUTCOME_UNSPECIFIED
+}
+
+UNDOS: dict[int, Literal["function", "none", "final"]] = {
+    workflow_pb2.REVERSAL_UNDO: "function",
+    workflow_pb2.REVERSAL_NONE: "none",
+    workflow_pb2.REVERSAL_FINAL: "final",
 }
 
 KeyScope = Literal["type", "queue", "mesh"]
@@ -182,7 +188,7 @@ class StepInfo:
     name: str
     #: run, sleep or event.
     kind: str
-    #: waiting, completed or timed_out.
+    #: waiting, started, completed, failed, timed_out or undone.
     status: str
     value: Any
     #: None for an event that arrived before the task waited for it.
@@ -192,14 +198,17 @@ class StepInfo:
     finished_at: datetime | None
     #: When the sleep ends or the wait times out.
     wake_at: datetime | None
-    #: Whether a replay passed it without asking for it.
-    unused: bool = False
+    #: What a rollback does with it. None if it has declared nothing.
+    undo: Literal["function", "none", "final"] | None = None
+    #: Set if a try has recorded it.
+    idempotency_key: str | None = None
 
     @classmethod
     def of(cls, step: steps_pb2.Step) -> StepInfo:
         return cls(
             name=step.name,
-            unused=step.unused,
+            undo=UNDOS.get(step.reversal),
+            idempotency_key=step.idempotency_key or None,
             kind=steps_pb2.StepKind.Name(step.kind).removeprefix("STEP_KIND_").lower(),
             status=steps_pb2.StepStatus.Name(step.status).removeprefix("STEP_STATUS_").lower(),
             value=json.loads(step.value or "null"),
@@ -311,6 +320,8 @@ class TaskInfo:
     rollback: RollbackInfo | None = None
     #: Whether a list has replaced large `data` or a large `result` with "(omitted)".
     values_omitted: bool = False
+    #: Whether it is dead because its workflow cannot safely continue. `error` has the remedy.
+    stopped: bool = False
 
     @classmethod
     def of(cls, task: task_pb2.Task) -> TaskInfo:
@@ -331,6 +342,7 @@ class TaskInfo:
             finished_at=time_of(task.finished_at_ms) if task.HasField("finished_at_ms") else None,
             payload_hidden=task.payload_hidden,
             values_omitted=task.values_omitted,
+            stopped=task.stopped,
             priority=task.priority,
             max_attempts=task.max_attempts,
             run_at=time_of(task.run_at_ms),

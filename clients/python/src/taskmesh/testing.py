@@ -5,7 +5,6 @@ For the `taskmesh_mesh` fixture, add `pytest_plugins = ["taskmesh.testing"]` to 
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
@@ -18,6 +17,7 @@ from .fake_context import FakeContext, Snoozed
 from .gen.task_selection_pb2 import ChangeTasksRequest, CountTasksRequest
 from .local_mesh import LocalMesh, capture, eager
 from .server_process import START_SECONDS, ServerProcess
+from .steps.loop import run_in_new_loop
 from .worker.worker import Worker
 
 __all__ = ["FakeContext", "LocalMesh", "Snoozed", "TemporaryMesh", "capture", "eager"]
@@ -131,7 +131,7 @@ class TemporaryMesh:
             worker = Worker(app, **worker_options)
             # Outside the event loop, hooks can make blocking calls.
             app._start_process()
-            running = thread.submit(asyncio.run, worker.run())
+            running = thread.submit(run_in_new_loop, worker.run())
             try:
                 if not wait([running, worker._registered], START_SECONDS, FIRST_COMPLETED).done:
                     raise TimeoutError("the worker did not register with the test mesh")

@@ -25,16 +25,17 @@ from types import GenericAlias
 from typing import Any, Generic, Literal, ParamSpec, TypeVar, Unpack, cast, overload
 
 from ..django_debug import protect_error_reports
-from ..errors import InvalidDataError, converting, invalid
+from ..errors import InvalidDataError, NonRetryableError, converting, invalid
 from ..gen.task_pb2 import TypeDefaults
 from ..gen.task_service_pb2 import WatchTasksRequest
 from ..listing import Listing
 from ..round_trip import argument_json, result_json, untyped_json
 from ..soft_timeout import run_coroutine_with_limit, run_function_with_limit
-from ..steps.current_task import CurrentTask, parent_link
-from ..steps.step_options import Step
-from ..steps.workflow.policy import step_defaults
-from ..steps.workflow.rejections import tracked
+from ..steps.current_task import CurrentTask, parent_engine, running_task
+from ..steps.loop import run_in_new_loop
+from ..steps.mode import Mode, block_on
+from ..steps.rejections import tracked
+from ..steps.step_options import Step, step_defaults
 from ..task_info import Backoff, Key, Status, TaskInfo, WaitReason
 from ..times import Duration
 from ..transport.channel import Channels
@@ -45,14 +46,14 @@ from ..transport.tls import Tls
 from ..values import MismatchError, annotation_of, json_of, native_json, restore
 from .base import DEFAULT_TIMEOUT_SECONDS, Client, positive_seconds
 from .handle import Handle
-from .invoking import ainvoke, invoke
+from .invoking import invoke, local_result, split_step
 from .middleware import Chain
 from .options import Options, Submission, defaults_of, unknown_option
 from .preview import BulkAction, BulkPreview, BulkResult, apply_preview, preview_tasks
 from .queues import Queues
 from .schedules import Schedules
 from .search import FILTERS, Selection, change_tasks, filter_of, list_tasks, strict_filter_of
-from .submitting import GROUP_SIZE, AtomicGroup, Group, Outgoing, SubmissionOutcome, admit, deliver
+from .submitting import GROUP_SIZE, AtomicGroup, Group, Outgoing, SubmissionOutcome, dispatch
 from .watch import Watch
 
 P = ParamSpec("P")
@@ -186,8 +187,7 @@ class App(Client):
     ) -> Any:
         """Declares a task with steps, waits or children. It also takes the options of `task`.
 
-        Each step retries itself, so the handler sees only its final error. Repeated names are
-        numbered, and a child is identified by its key, or else by its type and data.
+        It sets the defaults of the steps, and enables `patched`.
 
         :param step_max_attempts: the default for each step; otherwise the task's `max_attempts`
         :param step_backoff: the default for each step; otherwise the task's `backoff`
@@ -236,19 +236,13 @@ class App(Client):
         :param data: a JSON value. A Python handler receives an object as keyword arguments
         """
         with self._outgoing(Submission(name, data, options)) as task:
-            if task.placeholder is not None:
-                return cast(Handle[Any], task.placeholder)
-            handle = self.connection.background.run(task.send())
+            handle = block_on(dispatch(self.connection, [task], task.send, Mode.BLOCKING))
         self.connection.after_submitting([handle.id])
         return handle
 
     async def asubmit(self, name: str, data: Any = None, **options: Unpack[Options]) -> Handle[Any]:
         with self._outgoing(Submission(name, data, options)) as task:
-            if task.placeholder is not None:
-                return cast(Handle[Any], task.placeholder)
-            await admit([task])
-            handle = task.recorded() or await self.connection.background.arun(task.send())
-        await deliver([task])
+            handle = await dispatch(self.connection, [task], task.send, Mode.ASYNC)
         await self.connection.aafter_submitting([handle.id])
         return handle
 
@@ -276,7 +270,9 @@ class App(Client):
         outcomes: list[SubmissionOutcome] = []
         for group in self._groups(tasks, atomic):
             with group:
-                outcomes += self.connection.background.run(group.send())
+                outcomes += block_on(
+                    dispatch(self.connection, group.entered, group.send, Mode.BLOCKING)
+                )
         self.connection.after_submitting(one.id for one in outcomes if isinstance(one, Handle))
         return self._tracked(outcomes)
 
@@ -296,9 +292,7 @@ class App(Client):
         outcomes: list[SubmissionOutcome] = []
         for group in self._groups(tasks, atomic):
             with group:
-                await admit(group.entered)
-                outcomes += group.recorded() or await self.connection.background.arun(group.send())
-            await deliver(group.entered)
+                outcomes += await dispatch(self.connection, group.entered, group.send, Mode.ASYNC)
         await self.connection.aafter_submitting(
             one.id for one in outcomes if isinstance(one, Handle)
         )
@@ -489,7 +483,7 @@ class App(Client):
         """Runs a coroutine from blocking code, whose thread may already have an event loop."""
         with ThreadPoolExecutor(1) as thread:
             context = copy_context()
-            return thread.submit(lambda: context.run(asyncio.run, function())).result()
+            return thread.submit(lambda: context.run(run_in_new_loop, function())).result()
 
     async def _run_in_thread(self, function: Callable[[], T]) -> T:
         return await asyncio.to_thread(function)
@@ -510,8 +504,24 @@ class App(Client):
         )
 
     def _tracked(self, outcomes: builtins.list[Any]) -> builtins.list[Any]:
-        link = parent_link(self.connection)
-        return tracked(link.run, outcomes) if link and link.writer.is_workflow else outcomes
+        engine = parent_engine(self.connection)
+        is_workflow = engine is not None and engine.is_workflow
+        return tracked(engine.run.caller_scope(), outcomes) if engine and is_workflow else outcomes
+
+    async def _invoke(self, original: Submission, mode: Mode) -> Any:
+        submission, step = split_step(original)
+        if engine := parent_engine(self.connection):
+            return await invoke(engine, self._outgoing(submission), step, mode)
+        if not self.connection.is_local or running_task():
+            raise NonRetryableError(
+                "invoke requires a running task, and in another thread, a copy of its context; "
+                "elsewhere, use submit(...).result()"
+            )
+        submission.options.pop("key", None)
+        with self._outgoing(submission) as outgoing:
+            handle = await dispatch(self.connection, [], outgoing.send, mode)
+        await self.connection.run_awaited(handle.id, mode is Mode.ASYNC, is_invoked=True)
+        return local_result(handle)
 
     def _groups(self, tasks: Iterable[Submission], atomic: bool) -> Iterator[Group]:
         outgoing = map(self._outgoing, tasks)
@@ -628,10 +638,7 @@ class Task(Generic[P, R]):
 
         :raises ChildFailedError: if the child is dead or was cancelled
         """
-        submit = functools.partial(
-            self._undeferred().with_options(undo=None).submit, *args, **kwargs
-        )
-        return invoke(self.app.connection, self.name, self.options, submit)
+        return block_on(self.app._invoke(self.submission(*args, **kwargs), Mode.BLOCKING))
 
     @overload
     async def ainvoke(
@@ -640,10 +647,7 @@ class Task(Generic[P, R]):
     @overload
     async def ainvoke(self, *args: P.args, **kwargs: P.kwargs) -> R: ...
     async def ainvoke(self, *args: Any, **kwargs: Any) -> Any:
-        submit = functools.partial(
-            self._undeferred().with_options(undo=None).asubmit, *args, **kwargs
-        )
-        return await ainvoke(self.app.connection, self.name, self.options, submit)
+        return await self.app._invoke(self.submission(*args, **kwargs), Mode.ASYNC)
 
     def submission(self, *args: P.args, **kwargs: P.kwargs) -> Submission:
         """Describes a call for `App.submit_many`."""
@@ -681,10 +685,6 @@ class Task(Generic[P, R]):
     @functools.cached_property
     def _defaults(self) -> TypeDefaults:
         return defaults_of(self.name, self.options)
-
-    def _undeferred(self) -> Task[P, R]:
-        """The task with options under which a submission is sent immediately."""
-        return self
 
     def _signature_of(self, function: Callable[..., Any]) -> inspect.Signature:
         return inspect.signature(function)

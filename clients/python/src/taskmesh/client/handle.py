@@ -25,15 +25,16 @@ from ..gen.task_service_pb2 import (
     EditTaskRequest,
     RetryTaskRequest,
 )
+from ..gen.workflow_pb2 import Resolution
 from ..listing import Listing, Page
 from ..round_trip import untyped_json
-from ..steps.current_task import parent_link
+from ..steps.current_task import parent_engine
 from ..steps.mode import Mode, block_on
-from ..steps.workflow.handle_waits import HandleWait
-from ..steps.workflow.workflow_family import WorkflowFamily
+from ..steps.step_values import step_json
 from ..task_info import Status, StepFailure, StepInfo, TaskInfo
 from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds, seconds_of
 from ..transport.connection import Connection, with_timeout
+from ..transport.versions import WORKFLOW_VERSION
 from ..transport.writer import name_writer
 from ..values import MismatchError, restore
 from .option_values import Priority, wire_priority
@@ -123,10 +124,8 @@ class Handle(Generic[R]):
         """Runs a dead or cancelled task again. It keeps its steps.
 
         :param dependents: also retry the dependents and descendants that were cancelled with it
-        :param from_step: discard this step and all later ones; events are kept, and so are
-            children, except that a workflow detaches those that it does not submit again
-        :param failed: run a workflow's failed steps again, even if later steps have followed their
-            errors, and retry its dead children
+        :param from_step: discard this step and all later ones; events and children are kept
+        :param failed: also retry its dead children
         :raises RefusedError: "not_retryable"
         """
         request = RetryTaskRequest(
@@ -136,6 +135,18 @@ class Handle(Generic[R]):
         return TaskInfo.of(response.task)
 
     retry, aretry = variants(_retry)
+
+    def resolve(self, step: str | None = None, *, done: bool, value: Any = ...) -> TaskInfo:
+        """Records whether a step of a stopped task has taken effect, and retries the task.
+
+        :param step: its name, or "undo:" and its name; default: the one at which the task stopped
+        :param value: the result of a step that is done; default: the recorded one, or None
+        :raises RefusedError: "not_retryable" if the task is not stopped
+        """
+        return self._connection.run(self._resolve(self._resolution(step, done, value)))
+
+    async def aresolve(self, step: str | None = None, *, done: bool, value: Any = ...) -> TaskInfo:
+        return await self._connection.arun(self._resolve(self._resolution(step, done, value)))
 
     def edit(
         self,
@@ -227,6 +238,26 @@ class Handle(Generic[R]):
                 request.event_id = event_id
         return request
 
+    def _resolution(self, step: str | None, done: bool, value: Any) -> Resolution:
+        if not isinstance(done, bool):
+            raise invalid("done", f"must be True or False, not {done!r}")
+        with converting("step", step, "a step's name"):
+            resolution = Resolution(step=step, done=done)
+        if value is not ...:
+            if not done:
+                raise invalid("value", "requires done=True")
+            try:
+                resolution.value = step_json(value, Any)
+            except ValueError as error:
+                raise invalid("value", f"cannot be sent: {error}") from error
+        return resolution
+
+    async def _resolve(self, resolution: Resolution) -> TaskInfo:
+        await self._connection.require_version("resolve", WORKFLOW_VERSION)
+        request = RetryTaskRequest(id=self.id, resolution=resolution)
+        response = await self._connection.change(lambda node: node.tasks.RetryTask, request)
+        return TaskInfo.of(response.task)
+
     def _edit_request(
         self,
         data: Any,
@@ -265,20 +296,17 @@ class Handle(Generic[R]):
         return TaskInfo.of(response.task)
 
     def _finished(self, timeout: Duration | None) -> task_pb2.Task:
-        if wait := self._wait_of_parent(timeout):
-            return block_on(wait.run(self._wait_with_timeout, Mode.BLOCKING))
-        return self._connection.background.run(self._wait_with_timeout(timeout))
+        return block_on(self._wait(timeout, Mode.BLOCKING))
 
     async def _afinished(self, timeout: Duration | None) -> task_pb2.Task:
-        if wait := self._wait_of_parent(timeout):
-            return await wait.run(self._wait_with_timeout, Mode.ASYNC)
-        return await self._connection.background.arun(self._wait_with_timeout(timeout))
+        return await self._wait(timeout, Mode.ASYNC)
 
-    def _wait_of_parent(self, timeout: Duration | None) -> HandleWait | None:
-        link = parent_link(self._connection)
-        if link and link.workflow and isinstance(family := link.family, WorkflowFamily):
-            return family.handle_wait(self.id, None if timeout is None else seconds_of(timeout))
-        return None
+    async def _wait(self, timeout: Duration | None, mode: Mode) -> task_pb2.Task:
+        await self._connection.run_awaited(self.id, mode is Mode.ASYNC)
+        work, background = self._wait_with_timeout(timeout), self._connection.background
+        if (engine := parent_engine(self._connection)) and engine.is_workflow:
+            return cast(task_pb2.Task, await engine.wait_for_handle(self.id, work, mode))
+        return background.run(work) if mode is Mode.BLOCKING else await background.arun(work)
 
     async def _wait_with_timeout(self, timeout: Duration | None) -> task_pb2.Task:
         seconds = None if timeout is None else seconds_of(timeout)

@@ -65,7 +65,10 @@ class Options(TypedDict, total=False):
     #: If false, a handler submits an independent task each time it runs.
     child: bool
     #: Only for `invoke`. If the workflow rolls back, it receives the completed child's result.
-    undo: Callable[[Any], object] | None
+    #: "none" declares that the child needs no undo.
+    undo: Callable[[Any], object] | Literal["none"] | None
+    #: Only for `invoke`. Nothing is undone once the child has been submitted.
+    final: bool
 
 
 @dataclass
@@ -190,8 +193,8 @@ def submission_of(
     type: str, data: Any, options: Options, encode: Callable[[Any], str] = untyped_json
 ) -> SubmitTaskRequest:
     """:raises RefusedError: "invalid_field" if a value cannot be sent. The mesh checks the rest."""
-    if options.get("undo") is not None:
-        raise invalid("undo", "requires invoke, because a workflow does not undo other submissions")
+    for name in filter(options.get, ("undo", "final")):
+        raise invalid(name, "requires invoke, because a workflow does not undo other submissions")
     with converting("type", type, "the task's name"):
         task = SubmitTaskRequest(type=type)
     try:

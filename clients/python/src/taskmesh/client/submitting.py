@@ -4,22 +4,26 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import ExitStack
 from contextvars import Context, copy_context
 from functools import partial
-from typing import Any, Self
+from typing import Any, Self, TypeVar, cast
 
 from ..errors import RefusedError, TaskmeshError, invalid
 from ..gen.task_pb2 import Task, TypeDefaults
 from ..gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
-from ..steps.current_task import parent_link
-from ..steps.family import ResultTypes
+from ..steps.child_waits import ResultTypes
+from ..steps.current_task import parent_engine
+from ..steps.family import Child, Family
+from ..steps.mode import Mode
 from ..transport.connection import Connection
 from ..transport.writes import list_needs_redis, needs_redis, new_id
 from .handle import Difference, Handle
 from .middleware import Chain
 from .options import Submission, apply_declaration, child_key, submission_of
+
+T = TypeVar("T")
 
 #: How many tasks of `submit_many` are in flight together.
 GROUP_SIZE = 4_000
@@ -39,12 +43,12 @@ class Outgoing:
         defaults_of: Callable[[str], TypeDefaults | None],
         original: Submission,
     ) -> None:
-        self._connection, self._chain, self._result_types = connection, chain, result_types
+        self.connection, self._chain, self._result_types = connection, chain, result_types
         self._encode, self._defaults_of = encode, defaults_of
         self._submission = original._copy()
         self._is_atomic = False
-        #: Replaces the handle of a child that a rollback skips.
-        self.placeholder: Any = None
+        self.child: Child | None = None
+        self.family: Family | None = None
 
     def __enter__(self) -> Self:
         task = self._submission
@@ -55,16 +59,13 @@ class Outgoing:
             )
             if not isinstance(task.options.get("child"), bool | None):
                 raise invalid("child", "must be True or False; use key to name a child")
-            link = parent_link(self._connection)
-            if link is not None:
-                stack.enter_context(link.run.working())
-            self._parent = None if task.options.get("child") is False else link
-            if self._is_atomic and self._parent is not None:
+            parent = None if task.options.get("child") is False else parent_engine(self.connection)
+            if self._is_atomic and parent is not None:
                 raise invalid("child", "must be False in an atomic batch that a handler submits")
-            key = child_key(task.options, self._parent is not None)
-            if self._parent is not None:
-                self._site = self._parent.family.adopt(self._request, key)
-                self.placeholder = self._parent.family.placeholder(self._site)
+            key = child_key(task.options, parent is not None)
+            if parent is not None:
+                self.family = parent.parts.family
+                self.child = self.family.adopt(self._request, key)
             # A child's identity depends only on the options of its call.
             if (defaults := self._defaults_of(task.type)) is not None:
                 apply_declaration(self._request, defaults)
@@ -92,24 +93,17 @@ class Outgoing:
             earlier_ids[one] if type(one) is int else one for one in after
         ]
 
-    def recorded(self) -> Handle[Any] | None:
-        """The handle of a child that needs no request."""
-        response = self._parent.family.recorded(self._site) if self._parent else None
-        return None if response is None else self._handle_of(response, created=False)
-
     async def send(self) -> Handle[Any]:
-        return await self._connection.write(self.send_once, is_child=self._parent is not None)
+        return await self.connection.write(self.send_once, is_child=self.child is not None)
 
     async def send_once(self) -> Handle[Any]:
-        if self.placeholder is not None:
-            return Handle(self._connection, self._request.id)  # Django sends it after a commit.
         request = self._request
-        if self._parent is None:
-            response = await self._connection.submit(request)
+        if self.family is None or self.child is None:
+            response = await self.connection.submit(request)
             # A resent submission finds the task that its first try created.
             created = response.created or response.task.id == request.id
         else:
-            response = await self._parent.family.submit(self._connection, request, self._site)
+            response = await self.family.send(self.connection, self.child)
             created = response.created
         return self._handle_of(response, created)
 
@@ -118,18 +112,22 @@ class Outgoing:
         id = self._submission.id = response.task.id or request.id
         is_existing = not created and response.task.type != ""
         differs = _differences(response.task, request) if is_existing else ()
-        return Handle(self._connection, id, created, response.index, self._result_types, differs)
+        return Handle(self.connection, id, created, response.index, self._result_types, differs)
 
 
-async def admit(tasks: Sequence[Outgoing]) -> None:
-    """With `deliver`, gives an async submission the same turn in every run of its parent."""
-    if parent := next((task._parent for task in tasks if task._parent), None):
-        await parent.family.admit([task._site for task in tasks if task._parent])
-
-
-async def deliver(tasks: Sequence[Outgoing]) -> None:
-    if parent := next((task._parent for task in tasks if task._parent), None):
-        await parent.family.deliver([task._site for task in tasks if task._parent])
+async def dispatch(
+    connection: Connection,
+    tasks: Sequence[Outgoing],
+    send: Callable[[], Coroutine[Any, Any, T]],
+    mode: Mode,
+) -> T:
+    """Runs `send` in the background loop. In a handler, it has the same turn in every run."""
+    if engine := parent_engine(connection):
+        children = [task.child for task in tasks if task.child]
+        if children or engine.parts_if_used:
+            return cast(T, await engine.parts.family.submit(connection, children, send, mode))
+    background = connection.background
+    return background.run(send()) if mode is Mode.BLOCKING else await background.arun(send())
 
 
 def _differences(task: Task, request: SubmitTaskRequest) -> tuple[Difference, ...]:
@@ -149,7 +147,7 @@ class Group:
     """Submissions that are sent together, and accepted or rejected independently."""
 
     def __init__(self, tasks: Sequence[Outgoing], connection: Connection) -> None:
-        self._tasks, self._connection = tasks, connection
+        self._tasks, self.connection = tasks, connection
         #: By position. Separate contexts keep one task's middleware from affecting the next.
         self._entered: dict[int, Context] = {}
         self._outcomes: dict[int, SubmissionOutcome] = {}
@@ -163,12 +161,8 @@ class Group:
                 except TaskmeshError as error:
                     self._outcomes[index] = error
                     continue
-                if task.placeholder is not None:
-                    self._outcomes[index] = task.placeholder
-                    context.run(task.__exit__, None, None, None)
-                else:
-                    self._entered[index] = context
-                    stack.push(partial(self._exit_one, index))
+                self._entered[index] = context
+                stack.push(partial(self._exit_one, index))
             self._stack = stack.pop_all()
         return self
 
@@ -178,14 +172,6 @@ class Group:
     @property
     def entered(self) -> list[Outgoing]:
         return [self._tasks[index] for index in self._entered]
-
-    def recorded(self) -> list[SubmissionOutcome] | None:
-        """The outcomes, if no task needs a request."""
-        for index in self._entered:
-            if (handle := self._tasks[index].recorded()) is None:
-                return None
-            self._outcomes[index] = handle
-        return [self._outcomes[index] for index in range(len(self._tasks))]
 
     async def send(self) -> list[SubmissionOutcome]:
         list_needs_redis.set(any(needs_redis(task._request) for task in self.entered))
@@ -230,7 +216,7 @@ class AtomicGroup(Group):
         requests = [task._request for task in self._tasks]
         if not requests:
             return []
-        responses = await self._connection.write(partial(self._connection.submit_atomic, requests))
+        responses = await self.connection.write(partial(self.connection.submit_atomic, requests))
         # A resent batch finds the tasks that its first try created.
         return [
             task._handle_of(response, response.created or response.task.id == request.id)

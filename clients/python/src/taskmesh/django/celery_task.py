@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import random
 import socket
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -17,11 +17,14 @@ from typing import Any, NoReturn, TypeVar, cast, overload
 from ..client.app import EXTRA_ARGUMENTS, error_types
 from ..client.handle import Handle
 from ..client.options import Options, submission_of
-from ..errors import NonRetryableError, RetryAfterError, TaskmeshError, invalid
+from ..errors import NonRetryableError, RetryAfterError, TaskmeshError, UnavailableError, invalid
 from ..gen.steps_pb2 import ListTaskStepsRequest
+from ..gen.workflow_pb2 import SyncWorkflowRequest
 from ..local_mesh import LocalMesh
 from ..soft_timeout import run_function_with_limit
 from ..steps.current_task import CurrentTask, current_task
+from ..steps.engine import Engine
+from ..transport.versions import WORKFLOW_VERSION
 from ..validation import MAX_ATTEMPTS, MAX_METADATA, MAX_TEXT_LENGTH
 from ..values import MismatchError
 from ..worker.attempt import MAX_RETRY_DELAY_SECONDS
@@ -300,7 +303,7 @@ class SharedTask(TaggedTask[..., R]):
 
     def _call(self, current: CurrentTask) -> Any:
         call = self._bind_as_called(current)
-        if current.attempt > 1 or (current._link and current._link.run.assigned.resumed):
+        if (engine := current._engine) and (current.attempt > 1 or engine.run.assigned.resumed):
             _raise_if_revoked(current)
         expiry = expiry_of(current)
         if expiry is not None and has_expired(current, expiry):
@@ -312,7 +315,7 @@ class SharedTask(TaggedTask[..., R]):
             kwargs=call.keywords,
             retries=current.attempt - 1,
             called_directly=False,
-            is_eager=current._link is None,
+            is_eager=engine is None or engine.run.connection.is_local,
             expires=None if expiry is None else expiry.isoformat(),
             hostname=socket.gethostname(),
             delivery_info={"routing_key": current.queue, "priority": current.priority},
@@ -343,19 +346,28 @@ class SharedTask(TaggedTask[..., R]):
 
 
 def _raise_if_revoked(current: CurrentTask) -> None:
-    if current._link is None:
+    if (engine := current._engine) is None or engine.run.connection.is_local:
         return
-    connection = current._link.run.connection
-    request = ListTaskStepsRequest(id=current.id, fence=current.fence)
     # An error here would make the task dead, although it was probably not revoked.
     with suppress(TaskmeshError):
-        while True:
-            page = connection.run(connection.read(lambda node: node.tasks.ListTaskSteps, request))
-            if any(step.name == REVOKE_EVENT for step in page.steps):
-                raise TaskRevokedError("the task was revoked")
-            if not page.next_cursor:
-                return
-            request.cursor = page.next_cursor
+        if REVOKE_EVENT in engine.run.connection.run(_received_events(engine)):
+            raise TaskRevokedError("the task was revoked")
+
+
+async def _received_events(engine: Engine) -> Container[str]:
+    """Until the mesh is upgraded, they are listed among the task's steps."""
+    connection, task = engine.run.connection, engine.run.assigned
+    try:
+        await connection.require_version("events", WORKFLOW_VERSION)
+    except UnavailableError as error:
+        if error.code != "not_upgraded":
+            raise
+        request = ListTaskStepsRequest(id=task.task_id, fence=task.fence)
+        page = await connection.read(lambda node: node.tasks.ListTaskSteps, request)
+        return {step.name for step in page.steps}
+    sync = SyncWorkflowRequest(id=task.task_id, fence=task.fence, is_refresh=True)
+    state = await connection.read(lambda node: node.tasks.SyncWorkflow, sync)
+    return {event.name for event in state.events}
 
 
 @overload

@@ -26,6 +26,8 @@ from ..client.options import Options, Submission, unknown_option
 from ..client.submitting import SubmissionOutcome
 from ..errors import TaskmeshError, invalid
 from ..local_mesh import LocalMesh
+from ..steps.current_task import parent_engine
+from ..steps.mode import Mode as CallMode
 from ..task_info import TaskInfo
 from ..times import Duration
 from ..transport.connection import Connection
@@ -136,7 +138,7 @@ class DjangoApp(App):
     ) -> Handle[Any]:
         submission, on_commit = self._prepare(Submission(name, data, options))
         # A transaction belongs to the thread on which the coroutine's queries run.
-        if await sync_to_async(open_transactions)(on_commit):
+        if await self._in_order(sync_to_async(open_transactions)(on_commit)):
             return await sync_to_async(self.submit)(name, data, **options)
         return await super().asubmit(submission.type, data, **submission.options)
 
@@ -166,9 +168,18 @@ class DjangoApp(App):
     async def asubmit_many(
         self, tasks: Iterable[Submission], *, atomic: bool = False
     ) -> builtins.list[Any]:
-        if await sync_to_async(open_transactions)(True):
+        if await self._in_order(sync_to_async(open_transactions)(True)):
             return await sync_to_async(self.submit_many)(tasks, atomic=atomic)
         return await super().asubmit_many((self._prepare(one)[0] for one in tasks), atomic=atomic)
+
+    async def _invoke(self, original: Submission, mode: CallMode) -> Any:
+        """The parent waits for the child, which therefore cannot wait for a commit."""
+        return await super()._invoke(self._prepare(original)[0], mode)
+
+    async def _in_order(self, work: Coroutine[Any, Any, T]) -> T:
+        """A workflow must not see the SDK's own thread switch as I/O outside a step."""
+        engine = parent_engine(self.connection)
+        return cast(T, await (engine.in_order(work) if engine and engine.run.loop else work))
 
     def _prepare_atomic(self, tasks: Iterable[Submission]) -> builtins.list[Submission]:
         """Deferred submissions and the outbox send each task separately."""
@@ -265,9 +276,6 @@ class DjangoTask(Task[P, R]):
 
     def with_options(self, **options: Unpack[DjangoOptions]) -> Self:
         return cast(Self, super().with_options(**cast(Options, options)))
-
-    def _undeferred(self) -> Self:
-        return self.with_options(on_commit=False)
 
 
 app = DjangoApp()

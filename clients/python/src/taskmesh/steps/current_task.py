@@ -1,43 +1,41 @@
-"""The current task's context, and the bridge from `logging` to the task's log."""
+"""The current task's context."""
 
 from __future__ import annotations
 
-import hashlib
+import inspect
 import json
-import logging
-import math
 import os
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any, NoReturn, ParamSpec, TypeVar, cast, overload
-from uuid import UUID
+from uuid import uuid4
 
 from ..errors import InvalidEventError, NonRetryableError, is_retryable
-from ..gen.steps_pb2 import STEP_KIND_EVENT, STEP_KIND_SLEEP, STEP_STATUS_TIMED_OUT
-from ..gen.steps_pb2 import Step as StoredStep
+from ..gen.task_family_pb2 import TASK_RELATION_DEPENDENCIES, ListTaskResultsRequest
 from ..gen.task_log_pb2 import TaskLogLine
+from ..gen.workflow_pb2 import CALL_STATUS_TIMED_OUT
 from ..listing import Listing
-from ..times import Duration
+from ..log_text import MAX_CHARACTERS, sanitize_text
+from ..progress import Progress, ignored_warning, progress_of
+from ..times import AWARE_DATETIME, Duration, epoch_ms
 from ..transport.connection import Connection
 from ..transport.writer import current_writer
-from ..values import Match, MismatchError, json_of, restore
-from .family import Children, TaskResult
-from .link import Link
+from ..values import Match, MismatchError, restore
+from .child_waits import Children, ChildrenWait, Results, TaskResult
+from .each import Each, items_by_key
+from .engine import Engine
 from .mode import Mode, block_on
-from .progress import Progress, ignored_warning, progress_of
-from .replay.branches import setting
-from .run import UNDOABLE_GRACE_SECONDS, is_step_aborted, step_scope
-from .step_log import RETRIED_PREFIX
+from .names import arguments_digest, require_name
+from .scope import Scope, current_scope, is_step_aborted, setting
+from .step import StepCall
 from .step_options import Step, step_of, wait_ms
-from .workflow.local_steps import LocalSteps, local_try
-from .workflow.threads import observe_threads
-from .workflow.workflow_steps import WorkflowSteps
+from .waits import EventWait, Now, Patch, Sleep
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -45,7 +43,6 @@ D = TypeVar("D")
 
 #: The limit on unsent lines, which is the mesh's limit per batch. The oldest are dropped.
 MAX_LINES = 1_000
-MAX_CHARACTERS = 4_096
 
 
 @dataclass
@@ -83,11 +80,7 @@ class CurrentTask:
     created_at: datetime = field(default_factory=lambda: datetime.now(UTC))
 
     def __post_init__(self) -> None:
-        self._link: Link | None = None
-        #: Replaces the ID in idempotency keys, because all fake contexts have the same one.
-        self._key_seed = ""
-        #: Set for a task that runs without a mesh.
-        self._local_steps: LocalSteps | None = None
+        self._engine: Engine | None = None
         #: The latest progress, until the worker takes it.
         self._unsent_progress: deque[Progress] = deque(maxlen=1)
         self._has_warned_of_progress = False
@@ -95,16 +88,17 @@ class CurrentTask:
         self._timeout: TimeoutError | None = None
         #: Reported by the pool process that runs the task.
         self._has_process_waited = self._has_process_reset_attempts = False
-        self._child_awaited_by_process = self._hung_rollback_of_process = ""
+        self._child_awaited_by_process = ""
+        self._may_reset_attempts = False
         self._retry_on: tuple[type[BaseException], ...] | None = None
 
     def __getstate__(self) -> dict[str, Any]:
-        return {**vars(self), "_link": None, "is_draining": bool}
+        return {**vars(self), "_engine": None, "is_draining": bool}
 
     @property
     def data(self) -> Any:
         """The task's data, as plain JSON."""
-        return self._link and json.loads(self._link.run.assigned.data or "null")
+        return self._engine and json.loads(self._engine.run.assigned.data or "null")
 
     @property
     def is_last_attempt(self) -> bool:
@@ -118,22 +112,16 @@ class CurrentTask:
         It is the same in every try, also after a crash or a deploy. It changes in a loop's next
         iteration, after an undo, and after a retry from a step.
         """
-        if self._link and (scope := step_scope.get()):
-            retries = self._link.steps.log.with_prefix(RETRIED_PREFIX)
-            parts = self._key_seed or self.id, scope.step, retries[-1][0] if retries else ""
-        elif local := local_try.get():
-            parts = local.steps.key_seed, local.name, ""
-        else:
+        if (scope := current_scope.get()) is None or scope.key is None:
             raise NonRetryableError(
                 "idempotency_key belongs to a step; read it inside the step's function or undo, "
                 "and not in the arguments of ctx.step"
             )
-        return str(UUID(bytes=hashlib.sha256(json_of(parts).encode()).digest()[:16], version=4))
+        return scope.key()
 
     def will_retry(self, error: BaseException) -> bool:
         """Whether another attempt follows if the handler raises this error."""
-        steps = self._link.steps_if_used if self._link else self._local_steps
-        if steps and steps.ends_task(error):
+        if self._engine and self._engine.ends_task(error):
             return False
         return not self.is_last_attempt and is_retryable(error, self._retry_on)
 
@@ -154,31 +142,27 @@ class CurrentTask:
                 )
             return
         self.percent = progress.percent
-        self._unsent_progress.append(progress)
-        if self._link and isinstance(steps := self._link.steps_if_used, WorkflowSteps):
-            steps.progress.is_outdated = bool(steps.rollback) and step_scope.get() is None
+        if not (self._engine and self._engine.is_replaying):
+            self._unsent_progress.append(progress)
 
     @property
     def _has_waited_for_memory(self) -> bool:
         """If so, a timeout hands the task back."""
-        return self._link.writer.has_waited if self._link else self._has_process_waited
+        return self._engine.writer.has_waited if self._engine else self._has_process_waited
 
     @property
     def _resets_attempts(self) -> bool:
-        return self._link.resets_attempts if self._link else self._has_process_reset_attempts
+        """Whether this run counts as attempt 1."""
+        if self._engine is None:
+            return self._has_process_reset_attempts
+        return self._may_reset_attempts and self._engine.journal.has_progressed
 
     @property
     def _awaited_child(self) -> str:
-        return self._link.run.awaited_child if self._link else self._child_awaited_by_process
-
-    @property
-    def _hung_rollback(self) -> str:
-        return self._link.run.hung_rollback if self._link else self._hung_rollback_of_process
+        return self._engine.awaited_child if self._engine else self._child_awaited_by_process
 
     def _take_progress(self) -> Progress | None:
-        steps = self._link and self._link.steps_if_used
-        is_held = isinstance(steps, WorkflowSteps) and steps.progress.is_held
-        return self._unsent_progress.pop() if self._unsent_progress and not is_held else None
+        return self._unsent_progress.pop() if self._unsent_progress else None
 
     def step(
         self, name: str | Step, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
@@ -209,12 +193,64 @@ class CurrentTask:
     async def astep(self, name: str | Step, function: Any, /, *args: Any, **kwargs: Any) -> Any:
         return await self._step(name, partial(function, *args, **kwargs), Mode.ASYNC)
 
-    async def _step(self, name: str | Step, call: Callable[[], Any], mode: Mode) -> Any:
-        if self._link is None:
-            self._local_steps = self._local_steps or LocalSteps(self.id, None)
-            return await self._local_steps.step(step_of(name), call, mode)
+    async def _step(self, name: str | Step, call: partial[Any], mode: Mode) -> Any:
+        require_name((step := step_of(name)).name)
+        if self._engine is None:
+            with setting(current_scope, Scope(self, key=partial(str, uuid4()))):
+                return await _result_of(call(), mode)
+        digest = arguments_digest(call.args, call.keywords)
         with running(self):
-            return await self._link.steps.step(step_of(name), call, mode)
+            return await StepCall.call(self._engine.replay, step, call, digest, mode)
+
+    def each(
+        self,
+        name: str,
+        items: Iterable[D],
+        function: Callable[[D], T],
+        *,
+        key: Callable[[D], str | int],
+        concurrency: int = 1,
+    ) -> list[T]:
+        """Calls the function for every item, and returns the results in order.
+
+        An item's steps and waits are named after its key, so the list may change between runs.
+        Every item runs, even if one fails. The error of the first failed item is then raised.
+
+        :param concurrency: above 1, the items run in threads
+        """
+        return block_on(self._each(name, items, function, key, concurrency, Mode.BLOCKING))
+
+    async def aeach(
+        self,
+        name: str,
+        items: Iterable[D],
+        function: Callable[[D], Awaitable[T]],
+        *,
+        key: Callable[[D], str | int],
+        concurrency: int = 1,
+    ) -> list[T]:
+        return await self._each(name, items, function, key, concurrency, Mode.ASYNC)
+
+    async def _each(
+        self, name: str, items: Any, function: Any, key: Any, concurrency: int, mode: Mode
+    ) -> list[Any]:
+        require_name(name)
+        keyed = items_by_key(items, key, concurrency)
+        if (engine := self._engine) is None:
+            return [await _result_of(function(item), mode) for item in keyed.values()]
+        with engine.run.lock:
+            each = Each(engine.replay, engine.parts.scheduler, name, mode)
+        return await each.run_all(keyed, function, concurrency)
+
+    def now(self) -> datetime:
+        """Reads the clock, in UTC. Every replay gets the same time."""
+        return block_on(self._now(Mode.BLOCKING))
+
+    async def anow(self) -> datetime:
+        return await self._now(Mode.ASYNC)
+
+    async def _now(self, mode: Mode) -> datetime:
+        return await Now.read(self._engine.replay, mode) if self._engine else datetime.now(UTC)
 
     def patched(self, name: str) -> bool:
         """Marks code that a deploy has added to a workflow.
@@ -222,22 +258,31 @@ class CurrentTask:
         It is false where the task has already passed this point, and otherwise true. Each call
         returns the same value in every replay.
         """
-        if self._link is None:
+        if self._engine is None:
             return True
-        if (workflow := self._link.workflow) is None:
-            raise NonRetryableError("patched requires a task that has started as an @app.workflow")
-        return workflow.patched(name)
+        if not self._engine.is_workflow:
+            raise NonRetryableError("patched requires a task that is declared with @app.workflow")
+        return Patch.applies(self._engine.replay, require_name(name))
 
     def sleep(self, name: str, duration: Duration) -> None:
-        """Suspends the task. The first call with this name fixes the wake time."""
-        ms = wait_ms("duration", duration)
-        if self._link is not None:
-            block_on(self._link.steps.wait(STEP_KIND_SLEEP, name, ms, Mode.BLOCKING))
+        """Suspends the task. The first run fixes the wake time."""
+        block_on(self._sleep(name, Mode.BLOCKING, wait_ms("duration", duration), None))
 
     async def asleep(self, name: str, duration: Duration) -> None:
-        ms = wait_ms("duration", duration)
-        if self._link is not None:
-            await self._link.steps.wait(STEP_KIND_SLEEP, name, ms, Mode.ASYNC)
+        await self._sleep(name, Mode.ASYNC, wait_ms("duration", duration), None)
+
+    def sleep_until(self, name: str, time: datetime) -> None:
+        """Suspends the task until this time. Call it even if the time has passed."""
+        block_on(self._sleep(name, Mode.BLOCKING, None, _wake_time_ms(time)))
+
+    async def asleep_until(self, name: str, time: datetime) -> None:
+        await self._sleep(name, Mode.ASYNC, None, _wake_time_ms(time))
+
+    async def _sleep(self, name: str, mode: Mode, delay_ms: int | None, at_ms: int | None) -> None:
+        if (engine := self._engine) is not None:
+            with engine.run.lock:
+                sleep = Sleep(engine.replay, require_name(name), mode, delay_ms, at_ms)
+            await sleep.outcome()
 
     @overload
     def wait_for_event(self, name: str, timeout: None = None, *, type: type[T]) -> T: ...
@@ -260,9 +305,7 @@ class CurrentTask:
         :param type: an annotation that validates and restores the value
         :raises InvalidEventError: if the value does not match `type`
         """
-        ms = None if timeout is None else wait_ms("timeout", timeout)
-        event = block_on(self._worker_link.steps.wait(STEP_KIND_EVENT, name, ms, Mode.BLOCKING))
-        return _event_value(event, default, type)
+        return block_on(self._wait_for_event(name, timeout, default, type, Mode.BLOCKING))
 
     @overload
     async def await_for_event(self, name: str, timeout: None = None, *, type: type[T]) -> T: ...
@@ -281,34 +324,48 @@ class CurrentTask:
     async def await_for_event(
         self, name: str, timeout: Duration | None = None, default: Any = None, *, type: Any = Any
     ) -> Any:
-        ms = None if timeout is None else wait_ms("timeout", timeout)
-        event = await self._worker_link.steps.wait(STEP_KIND_EVENT, name, ms, Mode.ASYNC)
-        return _event_value(event, default, type)
+        return await self._wait_for_event(name, timeout, default, type, Mode.ASYNC)
+
+    async def _wait_for_event(
+        self, name: str, timeout: Duration | None, default: Any, annotation: Any, mode: Mode
+    ) -> Any:
+        engine, ms = self._worker_engine, None if timeout is None else wait_ms("timeout", timeout)
+        with engine.run.lock:
+            wait = EventWait(engine.replay, require_name(name), mode, ms)
+        if (record := await wait.outcome()).status == CALL_STATUS_TIMED_OUT:
+            return default
+        value = json.loads(record.value or "null")
+        try:
+            return restore(value, annotation, "value", Match.VALID)
+        except MismatchError as error:
+            raise InvalidEventError(
+                f"event {name!r} does not match its type: {error}. An event cannot be replaced; "
+                "catch InvalidEventError, then use its value or wait for another event",
+                value,
+            ) from None
 
     def wait_for_children(self, *, descendants: bool = False) -> Children:
         """Suspends the task until every task that it has submitted has finished.
 
         :param descendants: also wait for, count and list the children of children, at any depth
         """
-        return block_on(self._worker_link.family.wait(descendants, Mode.BLOCKING))
+        return block_on(self._wait_for_children(descendants, Mode.BLOCKING))
 
     async def await_for_children(self, *, descendants: bool = False) -> Children:
-        return await self._worker_link.family.wait(descendants, Mode.ASYNC)
+        return await self._wait_for_children(descendants, Mode.ASYNC)
+
+    async def _wait_for_children(self, descendants: bool, mode: Mode) -> Children:
+        engine = self._worker_engine
+        with engine.run.lock:
+            wait = ChildrenWait(engine.replay, engine.parts.family, descendants, mode)
+        return await wait.children(engine.result_types)
 
     def snooze(self, duration: Duration) -> NoReturn:
         """Runs the handler again after a delay, without using an attempt."""
-        block_on(self._snooze(duration, Mode.BLOCKING))
+        self._worker_engine.snooze(wait_ms("duration", duration))
 
     async def asnooze(self, duration: Duration) -> NoReturn:
-        await self._snooze(duration, Mode.ASYNC)
-
-    async def _snooze(self, duration: Duration, mode: Mode) -> NoReturn:
-        link, ms = self._worker_link, wait_ms("duration", duration)
-        if (workflow := link.workflow) and workflow.rollback and not step_scope.get():
-            await workflow.rollback.hold(mode)
-        with link.run.working():
-            link.run.is_snoozed = True
-        await link.steps.snooze(ms, mode)
+        self.snooze(duration)
 
     def results(self) -> list[TaskResult]:
         """The outcomes of the tasks in `after`, in order."""
@@ -319,31 +376,29 @@ class CurrentTask:
 
     def iter_results(self) -> Listing[TaskResult]:
         """Like `results`, but holds one page in memory. Supports `for` and `async for`."""
-        return self._worker_link.family.dependencies()
+        engine = self._worker_engine
+        request = ListTaskResultsRequest(relation=TASK_RELATION_DEPENDENCIES)
+        results = Results(engine.parts.replay, request, engine.result_types, {})
+        return Listing(results, results.page)
 
     @property
-    def _worker_link(self) -> Link:
-        if self._link is None:
+    def _worker_engine(self) -> Engine:
+        if self._engine is None:
             raise RuntimeError(
                 "this call needs a task that a worker runs; in a test, use taskmesh.testing"
             )
-        return self._link
+        return self._engine
 
 
-def _event_value(step: StoredStep, default: Any, annotation: Any) -> Any:
-    if type(step) is not StoredStep:
-        return step  # A rollback has skipped the wait.
-    if step.status == STEP_STATUS_TIMED_OUT:
-        return default
-    value = json.loads(step.value or "null")
+async def _result_of(returned: Any, mode: Mode) -> Any:
+    return await returned if mode is Mode.ASYNC and inspect.isawaitable(returned) else returned
+
+
+def _wake_time_ms(time: datetime) -> int:
     try:
-        return restore(value, annotation, "value", Match.VALID)
-    except MismatchError as error:
-        raise InvalidEventError(
-            f"event {step.name!r} does not match its type: {error}. An event cannot be replaced; "
-            "catch InvalidEventError, then use its value or wait for an event of another name",
-            value,
-        ) from None
+        return epoch_ms(time)
+    except (AttributeError, ValueError):
+        raise NonRetryableError(f"time must be {AWARE_DATETIME}, not {time!r}") from None
 
 
 class ObservedTask(CurrentTask):
@@ -352,8 +407,6 @@ class ObservedTask(CurrentTask):
     saw_cancellation = False
     #: Whether the worker is shutting down.
     is_draining: Callable[[], bool] = staticmethod(bool)
-    #: By the monotonic clock.
-    _cancelled_at = math.inf
 
     def is_attempt_cancelled(self) -> bool:
         is_cancelled = self._is_cancelled
@@ -362,16 +415,11 @@ class ObservedTask(CurrentTask):
 
     @property
     def is_cancelled(self) -> bool:
-        scope, grace_ends_at = step_scope.get(), self._cancelled_at + UNDOABLE_GRACE_SECONDS
-        if scope and scope.outermost.is_undoable and time.monotonic() < grace_ends_at:
-            return is_step_aborted()
         return self.is_attempt_cancelled() or is_step_aborted()
 
     @is_cancelled.setter
     def is_cancelled(self, value: bool) -> None:
         self._is_cancelled = value
-        if value:
-            self._cancelled_at = min(self._cancelled_at, time.monotonic())
 
 
 _current: ContextVar[CurrentTask] = ContextVar("taskmesh_task")
@@ -380,9 +428,7 @@ _current: ContextVar[CurrentTask] = ContextVar("taskmesh_task")
 @contextmanager
 def running(task: CurrentTask) -> Iterator[None]:
     """Makes `task` the current task for everything that the handler calls, starts and awaits."""
-    if task._link and task._link.writer.is_workflow:
-        observe_threads(_on_job)
-    writer = task._link.writer if task._link else current_writer.get(None)
+    writer = task._engine.writer if task._engine else current_writer.get(None)
     with setting(_current, task), setting(current_writer, writer):
         yield
 
@@ -392,54 +438,14 @@ def current_task() -> CurrentTask:
     return _current.get(None) or CurrentTask()
 
 
-def _on_job(function: Callable[[], Any]) -> None:
-    link = task._link if (task := _current.get(None)) else None
-    if link and link.run.pid == os.getpid() and not link.writer.has_finished and link.workflow:
-        link.workflow.scopes.expect_job(function)
+def running_task() -> CurrentTask | None:
+    return _current.get(None)
 
 
-def parent_link(connection: Connection) -> Link | None:
-    """The running task, if submissions through this connection are its children."""
-    task = _current.get(None)
-    link = None if task is None else task._link
+def parent_engine(connection: Connection) -> Engine | None:
+    """That of the running task, if submissions through this connection are its children."""
+    engine = task._engine if (task := _current.get(None)) else None
     # Forked processes would derive the same child IDs, and the mesh would deduplicate them.
-    if link is None or link.run.pid != os.getpid():
+    if engine is None or engine.run.pid != os.getpid():
         return None
-    return None if link.run.connection.seeds.isdisjoint(connection.seeds) else link
-
-
-class TaskLogHandler(logging.Handler):
-    """Collects a handler's log records for `GET /tasks/{id}/logs`, with `extra` as fields."""
-
-    OWN_FIELDS = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}
-
-    def emit(self, record: logging.LogRecord) -> None:
-        task = _current.get(None)
-        if task is None:
-            return
-        try:
-            extra = {key: record.__dict__[key] for key in record.__dict__.keys() - self.OWN_FIELDS}
-            fields = json.dumps(extra, default=str) if extra else ""
-            line = TaskLogLine(
-                at_ms=round(record.created * 1000),
-                attempt=task.attempt,
-                level=level_of(record.levelno),
-                message=sanitize_text(self.format(record), MAX_CHARACTERS),
-                fields=fields if len(fields) <= MAX_CHARACTERS else "",
-            )
-            task.lines.append(line)
-        except Exception:
-            self.handleError(record)
-
-
-def level_of(number: int) -> str:
-    if number >= logging.ERROR:
-        return "error"
-    if number >= logging.WARNING:
-        return "warn"
-    return "info" if number >= logging.INFO else "debug"
-
-
-def sanitize_text(text: str, length: int) -> str:
-    """Truncates the text and replaces lone surrogates, so that it can be sent."""
-    return text[:length].encode(errors="replace").decode()
+    return None if engine.run.connection.seeds.isdisjoint(connection.seeds) else engine

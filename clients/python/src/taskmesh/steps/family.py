@@ -1,157 +1,219 @@
-"""A running task's children and dependencies."""
+"""Rule 4: a child is its type and key. A replay finds it again, and never replaces or drops it."""
 
 from __future__ import annotations
 
-import hashlib
-import json
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
-from dataclasses import asdict, dataclass
-from functools import partial
-from typing import Any, Generic, Literal, TypeVar
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable, Coroutine, Sequence
+from concurrent.futures import Future
+from dataclasses import dataclass
+from typing import Any
 
-from ..errors import RefusedError, require_readable
-from ..gen import task_pb2
-from ..gen.task_family_pb2 import TASK_RELATION_DEPENDENCIES, RelatedResult
+from ..errors import RefusedError, TaskmeshError
+from ..gen import workflow_pb2 as pb
 from ..gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
-from ..listing import Listing, Page
-from ..task_info import ChildCounts, ErrorCause, Status, status_of
 from ..transport.connection import Connection
-from ..transport.writes import CROCKFORD
 from ..values import json_of
+from .calls import Replay
 from .mode import Mode
-from .relatives import Relatives
-from .run import Interrupted, Run
-from .step_runner import stored_value
-
-#: Where a child was submitted in the handler.
-S = TypeVar("S")
-#: Returns the result annotation of a task type.
-ResultTypes = Callable[[str], Any]
-#: A child's ID starts with the timestamp of its parent's.
-TIMESTAMP_LENGTH = 10
+from .names import child_id, data_digest, digest, quoted, resolve_command, shortened
+from .request import Postponed, Request
+from .scope import Scope
 
 
-@dataclass(frozen=True)
-class TaskResult:
-    """The outcome of a child or a dependency."""
+@dataclass(eq=False)
+class Child:
+    request: SubmitTaskRequest
+    scope: Scope
+    #: Set once it is matched with a child of an earlier run.
+    known: pb.KnownChild | None = None
+    is_admitted: bool = False
 
-    id: str
-    #: `gone` means that the task was removed.
-    status: Status | Literal["gone"]
-    type: str = ""
-    #: Restored from the return annotation if this app declares the task.
-    result: Any = None
-    error: str | None = None
-    #: As in `TaskInfo`.
-    error_code: str | None = None
-    error_causes: tuple[ErrorCause, ...] = ()
+    @property
+    def has_changed(self) -> bool:
+        """Whether its data may refer to what a rollback or a retry from a step has replaced."""
+        known = self.known
+        return bool(known and known.is_checked and _digest_of(known) not in ("", self.digest))
 
+    @property
+    def call_name(self) -> str:
+        return shortened(f"child:{self.request.type}:{self.request.id}")
 
-class Children(ChildCounts):
-    """The children that a task had submitted when it waited for them."""
-
-    def __init__(self, counts: ChildCounts, results: Listing[TaskResult]) -> None:
-        super().__init__(**asdict(counts))
-        # Not a field, so that a handler can return the counts as its result.
-        self._results = results
-
-    def results(self) -> Listing[TaskResult]:
-        """In submission order, fetched on demand. Supports `for` and `async for`."""
-        return self._results
+    @property
+    def digest(self) -> str:
+        return self.request.origin.digest
 
 
-def child_id(parent: str, type: str, identity: str) -> str:
-    """The TypeScript SDK derives the same ID from the same identity."""
-    hashed = hashlib.sha256(json_of([parent, type, identity]).encode()).digest()
-    return parent[:TIMESTAMP_LENGTH] + "".join(CROCKFORD[byte % 32] for byte in hashed[:16])
+class Family:
+    def __init__(self, replay: Replay) -> None:
+        self._replay, self._run, self._journal = replay, replay.run, replay.journal
+        #: A read at this log index sees every child submitted so far.
+        self.index = self._run.assigned.fence
+        self.has_created = False
+        #: An order-independent digest of the children that were submitted outside steps.
+        self._ids: set[str] = set()
+        self._ids_sum = 0
+        self._unmatched: list[Child] = []
+        self._loading: Future[None] | None = None
+        self._known: dict[str, pb.KnownChild] = {}
+        #: Known children without a key, by type and digest, and the required ones by type and scope.
+        self._by_data: dict[tuple[str, str], list[pb.KnownChild]] = defaultdict(list)
+        self._required: dict[tuple[str, str], set[str]] = defaultdict(set)
+        #: For each known child: the scope that has matched it. Each try of a step matches again.
+        self._claims: dict[str, Scope] = {}
 
+    @property
+    def digest(self) -> str:
+        return f"{self._ids_sum:x}"
 
-def declared_identity(task: SubmitTaskRequest, key: str | None) -> str | None:
-    if key is not None:
-        return f"key {key}"
-    return f"idempotency {task.idempotency_key}" if task.idempotency_key else None
+    def adopt(self, request: SubmitTaskRequest, key: str | None) -> Child:
+        """Makes the submission a child, with an ID that is the same in every run."""
+        parent, content = self._run.assigned, data_digest(request.data)
+        with self._run.lock:
+            scope = self._replay.enter()
+            if key is not None:
+                identity = f"key {key}"
+            elif request.idempotency_key:
+                identity = f"idempotency {request.idempotency_key}"
+            else:
+                identity = json_of([scope.prefix[:-1] or None, request.type, content])
+                count = scope.occurrences[identity] = scope.occurrences.get(identity, 0) + 1
+                identity = f"data {identity} #{count}"
+            request.id = child_id(parent.task_id, request.type, identity)
+            request.parent, request.parent_fence = parent.task_id, parent.fence
+            if parent.concurrency_key and not request.HasField("concurrency_key"):
+                request.concurrency_key = parent.concurrency_key
+            has_key = request.idempotency_key or request.unique_key or request.debounce.key
+            request.origin.scope, request.origin.digest = scope.prefix, content
+            request.origin.is_keyed = key is not None or bool(has_key)
+            if not scope.is_nested and request.id not in self._ids:
+                self._ids.add(request.id)
+                self._ids_sum += int(digest(request.id), 16)
+            self._unmatched.append(child := Child(request, scope))
+            return child
 
-
-def data_digest(data: str) -> str:
-    canonical = json.dumps(json.loads(data or "null"), sort_keys=True)
-    return hashlib.sha256(canonical.encode()).hexdigest()[:32]
-
-
-class Family(ABC, Generic[S]):
-    """What workflows and plain handlers share. A subclass identifies and counts the children."""
-
-    def __init__(self, run: Run, result_types: ResultTypes) -> None:
-        self._run, self._result_types = run, result_types
-        self._relatives = Relatives(run)
-
-    @abstractmethod
-    def adopt(self, task: SubmitTaskRequest, key: str | None) -> S:
-        """Makes the submission a child, with an ID that is the same in every attempt."""
-
-    @abstractmethod
     async def submit(
-        self, connection: Connection, task: SubmitTaskRequest, site: S
-    ) -> SubmitTaskResponse:
-        """Runs in the background loop of the connection."""
+        self,
+        connection: Connection,
+        children: Sequence[Child],
+        send: Callable[[], Coroutine[Any, Any, Any]] | None,
+        mode: Mode,
+    ) -> Any:
+        """Calls `send` in the connection's background loop, once the children may be submitted."""
 
-    @abstractmethod
-    async def wait(self, descendants: bool, mode: Mode) -> Children: ...
+        async def work(is_next: bool) -> Any:
+            return await self._admit(children, is_next) or (send and await send())
 
-    def recorded(self, site: S) -> SubmitTaskResponse | None:
-        """The response, if it is known without leaving the handler's event loop."""
-        return None
+        return await Request.send(self._replay, work, mode, connection.background.loop)
 
-    def placeholder(self, site: S) -> Any:
-        """What replaces the handle if a rollback skips the child, and else None."""
-        return None
+    # The remaining methods run in a background loop.
 
-    async def admit(self, sites: Sequence[S]) -> None:
-        """Precedes the submissions of one async call."""
-
-    async def deliver(self, sites: Sequence[S]) -> None:
-        """Follows them, before the handler continues."""
-
-    def _make_child(self, task: SubmitTaskRequest, identity: str) -> None:
-        parent = self._run.assigned
-        task.parent, task.parent_fence = parent.task_id, parent.fence
-        task.id = child_id(parent.task_id, task.type, identity)
-        if parent.concurrency_key and not task.HasField("concurrency_key"):
-            task.concurrency_key = parent.concurrency_key
-
-    async def _send(self, connection: Connection, task: SubmitTaskRequest) -> SubmitTaskResponse:
+    async def send(self, connection: Connection, child: Child) -> SubmitTaskResponse:
         """The response is empty for a child that has been removed."""
+        # Django sends a child when its transaction commits.
+        if not child.is_admitted and await self._admit([child], is_next=True):
+            return SubmitTaskResponse()
+        if child.has_changed:
+            resolve = resolve_command(self._run.assigned.task_id, child.request.type)
+            self._journal.stop(
+                f"child {child.request.id} now has other data than before the task was rolled back "
+                f"or retried from a step: give it another key and retry, or keep it with {resolve} --done",
+                pb.Fact(kind=pb.CALL_KIND_SUBMIT, name=child.request.type),
+            )
+        if child.known:
+            return SubmitTaskResponse(task={"id": child.known.id}, index=self.index)
+        return await self.create(connection, child.request)
+
+    async def create(
+        self, connection: Connection, request: SubmitTaskRequest
+    ) -> SubmitTaskResponse:
         try:
-            response = await connection.submit(task)
+            response = await connection.submit(request)
         except RefusedError as error:
-            if error.code == "already_ended" and task.requires_parent_attempt:
-                self._run.is_superseded = True
-                self._run.abort(Interrupted("the attempt has ended"))
+            if error.code == "already_ended" and request.requires_parent_attempt:
+                self._run.supersede()
             if error.code != "gone":
                 raise
             return SubmitTaskResponse()
-        self._relatives.index = max(self._relatives.index, response.index)
+        self.index, self.has_created = max(self.index, response.index), True
+        self._journal.has_progressed |= response.created
         return response
 
-    def dependencies(self) -> Listing[TaskResult]:
-        return Listing(self._run, partial(self._page, relation=TASK_RELATION_DEPENDENCIES))
+    def is_known(self, id: str) -> bool:
+        return id in self._known
 
-    async def _page(self, cursor: str, **fields: Any) -> Page[TaskResult]:
-        page = await self._relatives.page(cursor=cursor, **fields)
-        return map(self._result_of, page.results), page.next_cursor
+    async def _admit(self, children: Sequence[Child], is_next: bool) -> Postponed | None:
+        if self._journal.state.has_children:
+            with self._run.lock:
+                self._loading = self._loading or self._run.connection.background.start(self._load())
+            await asyncio.shield(asyncio.wrap_future(self._loading))
+        with self._run.lock:
+            unmatched, self._unmatched = self._unmatched, []
+            # A match by ID comes first, so that a match by data cannot take that child.
+            for child in sorted(unmatched, key=lambda one: one.request.id not in self._known):
+                self._match(child)
+            for child in (one for one in children if one.known is None):
+                if (pb.CALL_KIND_INVOKE, child.call_name) in self._journal.calls:
+                    continue
+                if self._journal.is_rolling_back and not child.scope.is_nested:
+                    return Postponed.FOREVER
+                if self._would_replace(child):
+                    if not is_next:
+                        return Postponed.UNTIL_NEXT
+                    self._stop_replacement(child.request.type)
+        await self._journal.flush(Mode.ASYNC)
+        for child in children:
+            child.is_admitted = True
+        return None
 
-    def _result_of(self, task: RelatedResult) -> TaskResult:
-        """Runs lazily in the handler's thread, because restoring calls application code."""
-        if task.status == task_pb2.TASK_STATUS_UNSPECIFIED:
-            return TaskResult(task.id, "gone")
-        subject = f"the result of task {task.id}"
-        require_readable(task, subject)
-        return TaskResult(
-            id=task.id,
-            status=status_of(task.status),
-            type=task.type,
-            result=stored_value(subject, task.result, self._result_types(task.type)),
-            error=f"{task.error.name}: {task.error.message}" if task.HasField("error") else None,
-            error_code=task.error.details.code or None,
-            error_causes=tuple(map(ErrorCause.of, task.error.details.causes)),
+    def _match(self, child: Child) -> None:
+        request, scope = child.request, child.scope
+
+        def is_same(known: pb.KnownChild) -> bool:
+            claimant = self._claims.get(known.id)
+            if claimant is scope or (claimant and claimant.prefix != scope.prefix):
+                return False
+            if not known.HasField("origin"):
+                return not request.origin.is_keyed
+            return request.origin.is_keyed and known.origin.scope == scope.prefix
+
+        candidates = self._by_data.get((request.type, child.digest), ())
+        child.known = self._known.get(request.id) or next(filter(is_same, candidates), None)
+        if known := child.known:
+            request.id, self._claims[known.id] = known.id, scope
+            self._required[known.type, known.origin.scope].discard(known.id)
+
+    def _would_replace(self, child: Child) -> bool:
+        missing = self._required.get((child.request.type, child.scope.prefix))
+        return bool(missing) and not child.request.origin.is_keyed
+
+    def _stop_replacement(self, type: str) -> None:
+        resolve = resolve_command(self._run.assigned.task_id, type)
+        self._journal.stop(
+            f"the handler submits a new child {quoted(type)} without a key, but not one that an "
+            "earlier run submitted with other data: give each child a key, as in "
+            f"with_options(key=...), and retry the task. If they are new children, run {resolve} "
+            "--not-done",
+            pb.Fact(kind=pb.CALL_KIND_SUBMIT, name=type),
         )
+
+    async def _load(self) -> None:
+        task, has_more = self._run.assigned, True
+        request = pb.ListKnownChildrenRequest(id=task.task_id, fence=task.fence)
+        while has_more:
+            try:
+                page = await self._run.read(lambda node: node.tasks.ListKnownChildren, request)
+            except TaskmeshError as error:
+                self._journal.give_up(error)
+            request.cursor, has_more = page.next_cursor, bool(page.next_cursor)
+            for known in page.children:
+                self._known[known.id] = known
+                if not known.origin.is_keyed:
+                    self._by_data[known.type, _digest_of(known)].append(known)
+                if known.is_required:
+                    self._required[known.type, known.origin.scope].add(known.id)
+
+
+def _digest_of(known: pb.KnownChild) -> str:
+    """Empty if the worker may not read the data of a child of an earlier release."""
+    return data_digest(known.data) if known.HasField("data") else known.origin.digest

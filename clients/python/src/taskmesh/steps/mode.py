@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from enum import Enum, auto
 from typing import Any, TypeVar, cast
 
-from ..transport.background import BackgroundLoop
-from .run import Run
+from ..transport.green_threads import Alarm
 
 T = TypeVar("T")
+
+POLL_SECONDS = 0.005
 
 
 class Mode(Enum):
@@ -19,15 +22,42 @@ class Mode(Enum):
     BLOCKING = auto()
     ASYNC = auto()
 
-    async def call(self, run: Run | BackgroundLoop, work: Coroutine[Any, Any, T]) -> T:
-        """Runs the work in the background loop."""
-        return run.run(work) if self is Mode.BLOCKING else await run.arun(work)
+    async def until(self, condition: Callable[[], object], seconds: float = math.inf) -> None:
+        """Polls, for conditions that any thread can change and that rarely need a wait."""
+        deadline = time.monotonic() + seconds
+        while not condition() and time.monotonic() < deadline:
+            if self is Mode.BLOCKING:
+                time.sleep(POLL_SECONDS)  # noqa: ASYNC251
+            else:
+                await asyncio.sleep(POLL_SECONDS)
 
-    async def sleep(self, seconds: float) -> None:
-        if self is Mode.BLOCKING:
-            time.sleep(seconds)  # noqa: ASYNC251
-        else:
-            await asyncio.sleep(seconds)
+
+class Signal:
+    """Wakes its creator once. Any thread can set it."""
+
+    def __init__(self, mode: Mode) -> None:
+        self._alarm = Alarm() if mode is Mode.BLOCKING else None
+        self._future = None if self._alarm else asyncio.get_running_loop().create_future()
+
+    @property
+    def is_cancelled(self) -> bool:
+        return self._future is not None and self._future.cancelled()
+
+    def set(self) -> None:
+        if self._alarm:
+            self._alarm.ring()
+        elif self._future and self._future.get_loop() is not asyncio._get_running_loop():
+            with suppress(RuntimeError):  # The application has closed its loop.
+                self._future.get_loop().call_soon_threadsafe(self.set)
+        elif self._future and not self._future.done():
+            self._future.set_result(None)
+
+    async def wait(self) -> None:
+        if self._future:
+            await self._future
+        # Without a timeout, an otherwise idle gevent hub would report a deadlock.
+        while self._alarm and not self._alarm.event.wait(timeout=60):
+            pass
 
 
 def block_on(coroutine: Coroutine[Any, Any, T]) -> T:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import math
 from typing import NoReturn
 
 from ..transport.writer import Writer
-from .run import Interrupted, Run, is_step_aborted, step_scope
+from .run import Interrupted, Run
+from .scope import is_step_aborted
 
 #: The server matches this exact text, and delays the task.
 REDIS_FULL = "Redis is full"
@@ -28,18 +28,14 @@ class RunWriter(Writer):
         self.finish()
 
     def is_stopped(self) -> bool:
-        return self._run.is_stopped() or is_step_aborted()
+        return self._run.is_cancelled() or is_step_aborted()
 
     def before_wait(self, is_child: bool) -> None:
         """A parent frees its slot for its children. Other writes could take effect twice in
         another run, so they wait, unless that would make a step time out."""
-        scope = step_scope.get()
-        while scope is not None and not math.isfinite(scope.deadline):
-            scope = scope.parent
-        if is_child or scope is not None:
+        if is_child or any(one.has_timeout for one in self._run.caller_scope().lineage()):
             hand_back(self._run)
 
 
 def hand_back(run: Run) -> NoReturn:
-    run.is_superseded = True
-    run.abort(RedisFull(REDIS_FULL))
+    run.fail(RedisFull(REDIS_FULL), halts=True)

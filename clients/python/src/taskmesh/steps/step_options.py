@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
-from typing import Any
+from typing import Any, Literal
 
-from ..errors import NonRetryableError, RetryAfterError, leaves_of
-from ..task_info import Backoff
+from ..errors import NonRetryableError, RetryAfterError, invalid, is_retryable, leaves_of
+from ..gen import workflow_pb2 as pb
+from ..gen.external_worker_service_pb2 import TaskToRun
+from ..task_info import Backoff, backoff_of
 from ..times import Duration, milliseconds
 
 MAX_WAIT_MS = 10 * 365 * 86_400_000
@@ -25,17 +28,21 @@ class Step:
     #: Time limit for one call of the function, which then fails with StepTimeoutError.
     timeout: Duration | None = None
     #: Calls of the function. If the last error is not caught, the task is dead.
-    #: Default: that of the workflow. A step of a plain handler shares the attempts of its task.
+    #: Default: that of the workflow, or else of the task.
     max_attempts: int | None = None
-    #: Delays between those calls. Default: that of the workflow, or exponential from 1 second to 1 hour.
+    #: Delays between those calls. Default: that of the workflow, or else of the task.
     backoff: Backoff | None = None
     #: Receives the step's result if the task finally fails, is cancelled or passes its deadline.
-    #: Undos run as durable steps, in reverse order. Only for the top-level steps of a workflow.
-    undo: Callable[[Any], object] | None = None
+    #: "none" declares that the step needs no undo.
+    undo: Callable[[Any], object] | Literal["none"] | None = None
+    #: Nothing is undone once this step has started.
+    final: bool = False
 
     def __post_init__(self) -> None:
-        if self.undo is not None and not callable(self.undo):
-            raise NonRetryableError("undo must be a function that takes the step's result")
+        if self.undo not in (None, "none") and not callable(self.undo):
+            raise NonRetryableError('undo must be a function that takes the result, or "none"')
+        if not isinstance(self.final, bool) or (self.final and self.undo is not None):
+            raise NonRetryableError("final must be True or False, and a final step has no undo")
         if self.timeout is not None and wait_ms("timeout", self.timeout) == 0:
             raise NonRetryableError(f"timeout must be positive, not {self.timeout!r}")
         count = self.max_attempts
@@ -55,28 +62,48 @@ def step_of(name: str | Step) -> Step:
     return name if isinstance(name, Step) else Step(name)
 
 
-def reject_undo(step: Step) -> None:
-    if step.undo is not None:
-        raise NonRetryableError(
-            f"step {step.name!r} cannot have an undo: that requires a task that has started as an "
-            "@app.workflow, and a step that is not inside another"
-        )
+def reversal_of(step: Step) -> pb.Reversal:
+    if step.undo is None:
+        return pb.REVERSAL_FINAL if step.final else pb.REVERSAL_UNSPECIFIED
+    return pb.REVERSAL_UNDO if callable(step.undo) else pb.REVERSAL_NONE
 
 
-def retry_delay_ms(step: Step, attempt: int, error: Exception, random: float) -> int | None:
-    """Returns None if the step must not be tried again. `random` is from 0 to 1."""
-    leaves = leaves_of(error)
-    is_final = any(isinstance(one, NonRetryableError) for one in leaves)
-    if is_final or attempt >= (step.max_attempts or 1):
-        return None
-    if delays := [one.seconds for one in leaves if isinstance(one, RetryAfterError)]:
-        return round(min(1000 * max(0, *delays), MAX_WAIT_MS))
-    backoff = step.backoff or DEFAULT_BACKOFF
-    delay_ms = wait_ms("backoff.delay", backoff.delay)
-    max_ms = wait_ms("backoff.max", backoff.max) or max(delay_ms, DEFAULT_MAX_BACKOFF_MS)
-    if backoff.type == "exponential":
-        delay_ms <<= attempt - 1
-    return min(round(min(delay_ms, max_ms) * (1 + backoff.jitter * random)), MAX_WAIT_MS)
+def step_defaults(attempts: int | None, backoff: Backoff | None, timeout: Duration | None) -> Step:
+    try:
+        return Step("", max_attempts=attempts, backoff=backoff, timeout=timeout)
+    except NonRetryableError as error:
+        field, _, rule = str(error).partition(" ")
+        raise invalid(f"step_{field}", rule) from None
+
+
+@dataclass(frozen=True)
+class Policy:
+    """A step's own options come first, then the workflow's, then the task's."""
+
+    task: TaskToRun
+    defaults: Step
+    retry_on: tuple[type[BaseException], ...] | None
+
+    def delay_ms(self, step: Step, tries: int, error: Exception) -> int | None:
+        """Returns None if the error is final."""
+        limit = step.max_attempts or self.defaults.max_attempts or self.task.max_attempts
+        is_excluded = step.max_attempts is None and not is_retryable(error, self.retry_on)
+        if is_excluded or is_definite(error) or tries >= min(limit, MAX_ATTEMPTS):
+            return None
+        if delays := [one.seconds for one in leaves_of(error) if isinstance(one, RetryAfterError)]:
+            return round(min(1000 * max(0, *delays), MAX_WAIT_MS))
+        of_task = backoff_of(self.task.backoff) if self.task.HasField("backoff") else None
+        backoff = step.backoff or self.defaults.backoff or of_task or DEFAULT_BACKOFF
+        delay_ms = milliseconds(backoff.delay)
+        max_ms = milliseconds(backoff.max) or max(delay_ms, DEFAULT_MAX_BACKOFF_MS)
+        if backoff.type == "exponential":
+            delay_ms <<= tries - 1
+        jittered_ms = min(delay_ms, max_ms) * (1 + backoff.jitter * random.random())
+        return max(0, min(round(jittered_ms), MAX_WAIT_MS))
+
+
+def is_definite(error: Exception) -> bool:
+    return any(isinstance(one, NonRetryableError) for one in leaves_of(error))
 
 
 def wait_ms(field: str, duration: Duration) -> int:

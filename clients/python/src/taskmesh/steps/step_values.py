@@ -42,7 +42,7 @@ MAX_CAUSE_LENGTH = 16_384
 CODE_ATTRIBUTES = ("code", "status", "status_code")
 ENVELOPE = "$python"
 MODEL_TAG = "$model"
-SUBPACKAGES = ("client", "steps", "steps.replay", "transport", "worker")
+SUBPACKAGES = ("client", "steps", "transport", "worker")
 MAPPINGS = (dict, OrderedDict, Counter)
 SEQUENCES = (tuple, set, frozenset, deque)
 LEAF_TYPES = (int, bytes, bytearray, UUID, Decimal, datetime, date, time, timedelta, PurePosixPath)
@@ -58,12 +58,8 @@ class StatusCodes:
     def __init__(self, codes: dict[str, Any], is_truthy: bool) -> None:
         vars(self).update(codes)
         self._is_truthy = is_truthy
-        #: Whether the handler has read an attribute that was not stored.
-        self._has_missed_attribute = False
 
     def __getattr__(self, name: str) -> Any:
-        if not name.startswith("_"):
-            self._has_missed_attribute = True
         raise AttributeError(f"a replayed error does not have {name!r}; read it inside the step")
 
     def __bool__(self) -> bool:
@@ -71,44 +67,25 @@ class StatusCodes:
         return self._is_truthy
 
 
-def reject_coroutine(name: str, value: Any) -> None:
-    if inspect.iscoroutine(value):
-        value.close()
-        raise NonRetryableError(f"step {name!r} is asynchronous; use `await astep(...)`")
-
-
-def step_json(name: str, value: Any, annotation: Any) -> str:
-    try:
-        text = _encode(value, annotation)
-    except ValueError as error:
-        raise NonRetryableError(f"step {name!r} cannot be recorded: {error}") from None
+def step_json(value: Any, annotation: Any) -> str:
+    """A serializer of the application can raise any error."""
+    text = _encode(value, annotation)
     if (size := len(text.encode())) > MAX_VALUE_BYTES:
-        raise NonRetryableError(
-            f"step {name!r} returned {size} bytes of JSON; the limit is 16 MiB: "
-            "store it elsewhere and use a reference"
-        )
+        raise ValueError(f"it has {size} bytes of JSON, and the limit is 16 MiB")
     return text
 
 
-def storing_problem(name: str, error: Exception) -> str:
-    """A serializer of the application can raise any error."""
-    is_own = isinstance(error, NonRetryableError)
-    return str(error) if is_own else f"step {name!r} cannot be recorded: {error!r}"
-
-
-def step_result(name: str, text: str, annotation: Any) -> Any:
+def stored_value(subject: str, text: str, annotation: Any) -> Any:
+    """Restores plain JSON, such as a child's result."""
     try:
-        return _decode(text, annotation)
-    except ValueError as error:
-        raise NonRetryableError(f"step {name!r} cannot be restored: {error}") from None
+        return restore(json.loads(text or "null"), annotation, "value")
+    except MismatchError as error:
+        raise NonRetryableError(f"{subject} does not match its type: {error}") from None
 
 
-def error_json(error: Exception, is_replayed: bool = True, /, **extra: str) -> str:
-    stored = _describe(error, MAX_CAUSES) | extra
-    copy = stored_error(json.dumps(stored))
-    if not _is_exact(copy, error):
-        stored["inexact"] = True
-    if is_replayed and (kind := type(copy)) is not type(error):
+def error_json(error: Exception, is_replayed: bool) -> str:
+    stored = _describe(error, MAX_CAUSES)
+    if is_replayed and (kind := type(stored_error(json.dumps(stored)))) is not type(error):
         warn_once(
             f"a replay will raise {kind.__name__} in place of {type(error).__qualname__}, which "
             "cannot be rebuilt; catch it inside the step, or raise a module-level exception class"
@@ -118,35 +95,6 @@ def error_json(error: Exception, is_replayed: bool = True, /, **extra: str) -> s
 
 def stored_error(text: str) -> Exception:
     return _rebuild(json.loads(text))
-
-
-def is_distinguishable_copy(stored: dict[str, Any], copy: BaseException) -> bool:
-    """Whether the handler may have distinguished the copy of a stored error from the original.
-
-    That includes its causes and members. Only `StatusCodes` can report that a missing attribute was
-    read.
-    """
-    parts = list(zip(stored.get("members", ()), getattr(copy, "exceptions", ()), strict=False))
-    parts += [(stored["cause"], copy.__cause__)] if "cause" in stored and copy.__cause__ else []
-    return (
-        list(map(_find_class, stored.get("classes", ())[:1])) != [type(copy)]
-        or "partial" in stored
-        or any(
-            isinstance(one, StatusCodes) and one._has_missed_attribute
-            for one in vars(copy).values()
-        )
-        or any(is_distinguishable_copy(*part) for part in parts)
-    )
-
-
-def _is_exact(copy: BaseException, error: BaseException) -> bool:
-    if type(copy) is not type(error) or vars(copy).keys() != vars(error).keys():
-        return False
-    if any(isinstance(one, StatusCodes) for one in vars(copy).values()):
-        return False
-    if copy.__cause__ is None or error.__cause__ is None:
-        return True
-    return _is_exact(copy.__cause__, error.__cause__)
 
 
 def _describe(error: Exception, causes: int) -> dict[str, Any]:
@@ -182,8 +130,6 @@ def _describe(error: Exception, causes: int) -> dict[str, Any]:
         for name, value in list(attributes.items())[:MAX_ERROR_PARTS]
         if name not in small and (codes := _codes_of(value))
     }
-    if len(args) < len(error.args) or len(small) + len(stored["codes"]) < len(attributes):
-        stored["partial"] = True
     return stored
 
 
@@ -226,14 +172,14 @@ def _rebuild_without_cause(stored: dict[str, Any]) -> Exception:
                 members = list(map(_rebuild, stored["members"]))
                 return ExceptionGroup.__new__(kind, stored["message"], members)
             error = kind.__new__(kind)
-            args = [_decode(json.dumps(one), Any) for one in stored["args"]]
+            args = [step_result(json.dumps(one), Any) for one in stored["args"]]
             object.__setattr__(error, "args", args)
             for name, value in stored["attributes"].items():
                 with suppress(AttributeError, ValueError):
-                    object.__setattr__(error, name, _decode(json.dumps(value), Any))
+                    object.__setattr__(error, name, step_result(json.dumps(value), Any))
             for name, (codes, is_truthy) in stored.get("codes", {}).items():
                 with suppress(AttributeError, ValueError):
-                    values = {key: _decode(json.dumps(one), Any) for key, one in codes.items()}
+                    values = {key: step_result(json.dumps(one), Any) for key, one in codes.items()}
                     object.__setattr__(error, name, StatusCodes(values, is_truthy))
             return error
     return Exception(stored["message"])
@@ -242,21 +188,22 @@ def _rebuild_without_cause(stored: dict[str, Any]) -> Exception:
 def _encode(value: Any, annotation: Any) -> str:
     text = json_of(value, "result", FOR_PYTHON[0])
     with suppress(ValueError):
-        if not any(find_changes(value, _decode(text, annotation), "result", exact=True)):
+        if not any(find_changes(value, step_result(text, annotation), "result", exact=True)):
             return text
     try:
         text = json_of({ENVELOPE: _tag(value, "result")})
-        for found in find_changes(value, _decode(text, Any), "result"):
+        for found in find_changes(value, step_result(text, Any), "result"):
             raise MismatchError(found.message)
     except ValueError:
         # The annotation may ask for a conversion, such as from a defaultdict to a dict.
         text, _ = encode_as(value, annotation, "result", FOR_PYTHON)
-        if annotation is Any or any(find_changes(value, _decode(text, annotation), "result")):
+        if annotation is Any or any(find_changes(value, step_result(text, annotation), "result")):
             raise
     return text
 
 
-def _decode(text: str, annotation: Any) -> Any:
+def step_result(text: str, annotation: Any) -> Any:
+    """:raises ValueError: if the classes have changed"""
     value = json.loads(text or "null")
     if isinstance(value, dict) and value.keys() == {ENVELOPE}:
         return _untag(value[ENVELOPE], "result")

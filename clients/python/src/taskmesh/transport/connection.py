@@ -39,6 +39,8 @@ class Connection:
 
     #: Whether tasks stay in this process, as in the eager and capture modes.
     is_local = False
+    #: The mesh is known to have at least this version.
+    known_version = 0
 
     def __init__(
         self,
@@ -125,6 +127,9 @@ class Connection:
     async def aafter_submitting(self, ids: Iterable[str]) -> None:
         pass
 
+    async def run_awaited(self, id: str, is_async: bool, is_invoked: bool = False) -> None:
+        """Precedes a wait for the task, which a local mode runs now. It yields only if async."""
+
     async def get_task(self, id: str, wait: float, min_index: int, linearizable: bool) -> Task:
         """:param wait: seconds for which the node may wait for the task to finish"""
         mesh = self.mesh
@@ -157,6 +162,7 @@ class Connection:
 
     async def require_version(self, field: str, version: int) -> None:
         await until_available(partial(self.mesh.require_version, field, self.retry_for, version))
+        self.known_version = max(self.known_version, version)
 
     async def read(self, method: Method, request: Any) -> Any:
         call = partial(self.mesh.call, method, lambda _: request, retry_for=self.retry_for)

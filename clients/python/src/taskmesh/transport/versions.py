@@ -7,6 +7,8 @@ from ..gen.cluster_service_pb2 import GetClusterResponse
 
 #: A mesh below it would silently ignore options and filters. A new mesh reaches it as it starts.
 MINIMUM_VERSION = 8
+#: Steps, waits and children require it.
+WORKFLOW_VERSION = 9
 UPGRADE = "upgrade and start every node"
 
 

@@ -8,19 +8,19 @@ import math
 import threading
 import time
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from functools import partial
+from types import FrameType
 from typing import Any
 
 from ..client.app import App, Task
 from ..errors import (
     NonRetryableError,
-    RefusedError,
     RetryAfterError,
     SoftTimeoutError,
-    TaskmeshError,
+    TaskStoppedError,
     is_retryable,
     leaves_of,
     message_of,
@@ -28,13 +28,12 @@ from ..errors import (
 from ..gen.external_worker_service_pb2 import TaskToRun
 from ..gen.task_pb2 import TaskError
 from ..gen.worker_service_pb2 import TaskFailure, TaskReport
-from ..steps.current_task import CurrentTask, ObservedTask, running, sanitize_text
-from ..steps.introspection import is_sdk_frame
-from ..steps.link import Link
+from ..log_text import sanitize_text
+from ..steps.current_task import CurrentTask, ObservedTask, running
+from ..steps.engine import Engine
 from ..steps.mode import Mode, block_on
-from ..steps.run import DRAIN_SECONDS, Run
+from ..steps.run import Run
 from ..steps.run_writer import REDIS_FULL, RedisFull
-from ..steps.step_runner import Steps
 from ..task_info import time_of
 from ..times import now_ms
 from ..transport.writer import excuses
@@ -234,9 +233,7 @@ async def prepare_coroutine(
 ) -> None:
     """Reads a resumed task's steps now, as nothing may be awaited after `Attempt.begin`."""
     start_run(task, assigned, current)
-    if assigned.resumed:
-        with suppress(TaskmeshError):
-            await current._worker_link.load(Mode.ASYNC)
+    await current._worker_engine.load(Mode.ASYNC)
 
 
 async def run_coroutine(
@@ -245,7 +242,7 @@ async def run_coroutine(
     with scope.entered():
         try:
             async with task.app._coroutine_scope():
-                return {"result": await call_coroutine(task, current)}
+                return {"result": await call_handler(task, current, Mode.ASYNC)}
         except (KeyboardInterrupt, GeneratorExit):
             raise
         except BaseException as error:
@@ -256,123 +253,45 @@ def run_function(
     task: Task[..., Any],
     scope: AttemptScope,
     current: ObservedTask,
-    on_state_change: Callable[[], object] = bool,
+    on_start: Callable[[], object] = bool,
 ) -> Outcome:
     """The context variables that the handler sets do not reach the thread's next attempt."""
-    start_run(task, scope.assigned, current).on_state_change = on_state_change
+    start_run(task, scope.assigned, current)
 
     def run() -> Outcome:
         with scope.entered():
             try:
                 with task.app._function_scope():
-                    return {"result": call_function(task, current)}
+                    block_on(current._worker_engine.load(Mode.BLOCKING))
+                    return {
+                        "result": block_on(call_handler(task, current, Mode.BLOCKING, on_start))
+                    }
             except BaseException as error:
                 return outcome_of_run(scope, current, error)
 
     return task.app._function_context().run(run)
 
 
-async def call_coroutine(task: Task[..., Any], current: CurrentTask) -> str:
-    """Runs the middleware and the handler, and then lets their steps commit."""
-    link, run = current._worker_link, current._worker_link.run
-    run.attach_current_task()
-    try:
-        await link.load(Mode.ASYNC)
-        with (
-            link.writer,
-            running(current),
-            task.app._worker_chain.around(current),
-            HandlerErrorScope(current),
-            run,
-        ):
-            if run.assigned.resumed:
-                # Otherwise a short timer could beat a stored outcome that is still being read.
-                # The handler's first step or wait reports any error.
-                with suppress(TaskmeshError):
-                    await link.steps.load(Mode.ASYNC)
-            return result_of(task, await link.acall(partial(task._acall, current)))
-    finally:
+async def call_handler(
+    task: Task[..., Any], current: CurrentTask, mode: Mode, on_start: Callable[[], object] = bool
+) -> str:
+    """Runs the middleware and the handler. Middleware sees the error that decides the outcome.
+
+    :param on_start: follows the middleware, which may have set the user for a crash report
+    """
+    engine = current._worker_engine
+    handler = partial(task._acall if mode is Mode.ASYNC else task._call, current)
+    with engine.writer, running(current), task.app._worker_chain.around(current):
         try:
-            ended_at = time.monotonic()
-            while run.has_steps_to_drain(ended_at):
-                with suppress(asyncio.CancelledError):
-                    await asyncio.sleep(DRAIN_SECONDS)
-            if steps := link.steps_if_used:
-                with suppress(asyncio.CancelledError), final_marker_flush(run, steps):
-                    if steps.log.needs_flush:
-                        await run.connection.background.arun(steps.log.flush_markers())
-        finally:
-            run.close()
-
-
-def call_function(task: Task[..., Any], current: CurrentTask) -> str:
-    link, run = current._worker_link, current._worker_link.run
-    try:
-        block_on(link.load(Mode.BLOCKING))
-        with (
-            link.writer,
-            running(current),
-            task.app._worker_chain.around(current),
-            HandlerErrorScope(current),
-            run,
-        ):
-            # Middleware may have set the user, which the worker reports if the process crashes.
-            run.on_state_change()
-            if run.assigned.resumed:
-                # As for a coroutine: the function may race steps in its own loop or threads.
-                with suppress(TaskmeshError):
-                    block_on(link.steps.load(Mode.BLOCKING))
-                run.check()
-            return result_of(task, link.call(partial(task._call, current)))
-    finally:
-        try:
-            ended_at = time.monotonic()
-            while run.has_steps_to_drain(ended_at):
-                time.sleep(DRAIN_SECONDS)
-            if steps := link.steps_if_used:
-                with final_marker_flush(run, steps):
-                    if steps.log.needs_flush:
-                        run.connection.background.run(steps.log.flush_markers())
-        finally:
-            run.close()
-
-
-@contextmanager
-def final_marker_flush(run: Run, steps: Steps[Any]) -> Iterator[None]:
-    """Encloses the run's last write to the log."""
-    steps.store_remaining_failures()
-    is_waiting = run.suspension is not None and not run.suspension.HasField("snooze_ms")
-    if is_waiting and run.has_interrupted_thread:
-        steps.suspender.plan_revisit()
-    try:
-        yield
-    except Exception as error:
-        # Without its markers, a waiting task might never wake up. Any other run repeats them.
-        if is_waiting:
-            run.suspension = None
-            run.is_superseded |= isinstance(error, RefusedError) and error.code == "already_ended"
+            on_start()
+            return result_of(task, await engine.call(handler, mode))
+        except BaseExceptionGroup as group:
+            if group.subgroup(NonRetryableError):
+                raise NonRetryableError(message_of(group)) from group
             raise
-
-
-class HandlerErrorScope:
-    """Encloses a handler, so that middleware sees the error that decides the task's outcome."""
-
-    def __init__(self, current: CurrentTask) -> None:
-        self._current = current
-
-    def __enter__(self) -> None:
-        pass
-
-    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        if self._current._timeout is not None:
-            raise self._current._timeout
-        is_fatal = isinstance(error, BaseExceptionGroup) and error.subgroup(NonRetryableError)
-        if steps := self._current._worker_link.steps_if_used:
-            steps.finish(
-                error, error is not None and not is_fatal and self._current.will_retry(error)
-            )
-        if error is not None and is_fatal:
-            raise NonRetryableError(message_of(error)) from error
+        finally:
+            if current._timeout is not None:
+                raise current._timeout
 
 
 def notify_middleware(app: App, assigned: TaskToRun, error: Exception) -> None:
@@ -380,26 +299,24 @@ def notify_middleware(app: App, assigned: TaskToRun, error: Exception) -> None:
 
     def notify() -> None:
         current = current_task_of(assigned)
-        start_run(app._handler(assigned.type), assigned, current).close()
+        start_run(app._handler(assigned.type), assigned, current)
+        current._worker_engine.run.is_halted = True
         with suppress(type(error)), running(current), app._worker_chain.around(current):
             raise error
 
     threading.Thread(target=notify, name="taskmesh-middleware", daemon=True).start()
 
 
-def start_run(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) -> Run:
+def start_run(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) -> None:
     run = Run(
         task.app.connection, assigned, current.is_attempt_cancelled, lambda: current.is_draining()
     )
-    current._link = Link(
-        run, task.app._result_type, task._step_defaults, task.retry_on, task._resets_attempts
-    )
-    current._retry_on = task.retry_on
-    return run
+    current._engine = Engine(run, task.app._result_type, task._step_defaults, task.retry_on)
+    current._retry_on, current._may_reset_attempts = task.retry_on, task._resets_attempts
 
 
 def outcome_of_run(scope: AttemptScope, current: ObservedTask, error: BaseException) -> Outcome:
-    run = current._worker_link.run
+    run = current._worker_engine.run
     if run.suspension is not None:
         if current._resets_attempts:
             run.suspension.resets_attempts = True
@@ -407,14 +324,15 @@ def outcome_of_run(scope: AttemptScope, current: ObservedTask, error: BaseExcept
     is_stopped = isinstance(error, SoftTimeoutError) or current._is_cancelled
     if is_stopped and current._has_waited_for_memory:
         return {"handed_back": REDIS_FULL}
-    if isinstance(run.fatal_error, RedisFull) or excuses(run.assigned.type, error):
+    if isinstance(run.error, RedisFull) or excuses(run.assigned.type, error):
         logger.warning("Redis is full, so task %s returns to its queue", run.assigned.task_id)
         return {"handed_back": REDIS_FULL}
     if run.is_superseded:
         return {"handed_back": LEASE_EXPIRED}
+    # Middleware may have replaced the error, but the mesh recognizes a stop by its name.
+    error = run.error if isinstance(run.error, TaskStoppedError) else error
     outcome = outcome_of(error)
-    steps = current._worker_link.steps_if_used
-    if (steps and steps.is_final) or not is_retryable(error, current._retry_on):
+    if current._worker_engine.ends_task(error) or not is_retryable(error, current._retry_on):
         outcome["failure"].retryable = False
     if current._resets_attempts:
         outcome["failure"].resets_attempts = True
@@ -500,6 +418,13 @@ def failure_of(error: BaseException) -> TaskFailure:
     if delays := [one.seconds for one in leaves_of(error) if isinstance(one, RetryAfterError)]:
         failed.retry_after_ms = round(1000 * min(max(0, *delays), MAX_RETRY_DELAY_SECONDS))
     return failed
+
+
+def is_sdk_frame(frame: FrameType) -> bool:
+    """Whether it belongs to this package, apart from the framework integrations."""
+    module = str(frame.f_globals.get("__name__"))
+    is_integration = module.startswith(("taskmesh.celery.", "taskmesh.django."))
+    return module.startswith("taskmesh.") and not is_integration
 
 
 def failure(name: str, message: str, *, stack: str = "", **options: bool) -> TaskFailure:

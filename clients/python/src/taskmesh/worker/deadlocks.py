@@ -8,11 +8,11 @@ import time
 from collections.abc import AsyncIterator
 
 from ..client.app import App
+from ..client.handle import FINISHED
 from ..errors import TaskmeshError
 from ..gen import task_pb2
 from ..gen.external_worker_service_pb2 import ExternalWorkerHello
 from ..gen.task_family_pb2 import TASK_RELATION_CHILDREN, ListTaskResultsRequest
-from ..steps.workflow.child_waits import FINISHED
 from .attempt import Attempt
 from .slots import Slots
 
@@ -36,9 +36,8 @@ class Deadlocks:
         self._app, self._slots, self._registration = app, slots, registration
         self._awake = awake
 
-    async def parents_to_suspend(self) -> AsyncIterator[Attempt]:
+    async def blocked_parents(self) -> AsyncIterator[Attempt]:
         found_at = -math.inf
-        #: Parents that wait inside steps stay blocked.
         notified: dict[Attempt, str] = {}
         while await self._awake.wait():
             has_backlog = time.monotonic() - found_at < DEADLOCK_SECONDS

@@ -10,7 +10,7 @@ from itertools import islice
 
 from ..errors import message_of
 from ..gen import task_pb2
-from ..steps.current_task import sanitize_text
+from ..log_text import sanitize_text
 
 MAX_CAUSES = 16
 MAX_NAME_LENGTH = 128

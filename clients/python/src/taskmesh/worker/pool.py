@@ -18,7 +18,6 @@ from ..client.app import App, Task
 from ..errors import invalid, is_retryable
 from ..gen.task_log_pb2 import TaskLogLine
 from ..gen.worker_service_pb2 import TaskReport
-from ..steps.run import UNDOABLE_GRACE_SECONDS
 from ..transport.dial import seeds_of
 from ..transport.forks import close_on_fork
 from ..transport.known_members import known_members
@@ -46,8 +45,7 @@ class Child:
         with child_socket, child_watchdog_socket:
             self.process.start()
         self.tasks_run = self.resident_bytes = 0
-        self.is_killed = self._is_ready = self._has_request = self._is_in_undoable_step = False
-        self._kill_timer: asyncio.TimerHandle | None = None
+        self.is_killed = self._is_ready = self._has_request = False
 
     async def run(self, attempt: Attempt, lease: Lease, seeds: list[str]) -> Outcome | None:
         """Returns None if the attempt may no longer start. Raises OSError if the process exits."""
@@ -68,11 +66,7 @@ class Child:
             attempt.current._has_process_waited = state.has_waited_for_memory
             attempt.current._has_process_reset_attempts = state.resets_attempts
             attempt.current._child_awaited_by_process = state.awaited_child
-            attempt.current._hung_rollback_of_process = state.hung_rollback
             attempt.scope.user_of_process = state.user
-            self._is_in_undoable_step = state.is_in_undoable_step and outcome is None
-            if self._kill_timer and not self._is_in_undoable_step:
-                self.kill()
             attempt.current.lines.extend(map(TaskLogLine.FromString, lines))
             if progress is not None:
                 attempt.current._unsent_progress.append(progress)
@@ -98,17 +92,7 @@ class Child:
         with suppress(OSError):
             self._watchdog_socket.send(DEADLINE_FORMAT.pack(deadline))
 
-    def interrupt(self) -> None:
-        """A step with an undo first gets time to deliver its outcome."""
-        if self._is_in_undoable_step:
-            loop = asyncio.get_running_loop()
-            self._kill_timer = loop.call_later(UNDOABLE_GRACE_SECONDS, self.kill)
-        else:
-            self.kill()
-
     def kill(self) -> None:
-        if self._kill_timer:
-            self._kill_timer.cancel()
         if not self.is_killed:
             self.is_killed = True
             self.process.kill()
@@ -215,7 +199,7 @@ class ProcessPool:
             self._fail(attempt, "ProcessNotStarted", str(error))
             return
         self._busy[child] = attempt
-        attempt.interrupt = child.interrupt
+        attempt.interrupt = child.kill
         try:
             outcome = await child.run(attempt, self._lease, self._seeds)
         except OSError:

@@ -24,13 +24,14 @@ from ..client.app import FALLBACK, App
 from ..errors import invalid
 from ..gen.external_worker_service_pb2 import TaskToRun
 from ..gen.worker_service_pb2 import TaskReport
-from ..steps.current_task import CurrentTask, TaskLogHandler
+from ..steps.current_task import CurrentTask
 from ..tracing import export_spans, is_tracing
 from ..transport import forks
 from ..transport.known_members import remember_members
 from ..transport.writer import Writer
 from .attempt import UNSTARTED, Outcome, current_task_of, logged_failure, run_function
 from .attempt_scope import AttemptScope, flush_before_exit, flush_errors
+from .task_log import TaskLogHandler
 
 LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 LENGTH_FORMAT = struct.Struct("I")
@@ -56,9 +57,7 @@ class RunState(NamedTuple):
 
     has_waited_for_memory: bool = False
     resets_attempts: bool = False
-    is_in_undoable_step: bool = False
     awaited_child: str = ""
-    hung_rollback: str = ""
     user: str = ""
 
 
@@ -219,10 +218,10 @@ class Updates:
 
     def _receive_deadlock(self) -> None:
         """The worker sends nothing else while a task runs."""
-        link = self._current._link
+        engine = self._current._engine
         with suppress(BlockingIOError):
-            if link and self._socket.recv(len(DEADLOCK_FRAME), socket.MSG_DONTWAIT):
-                link.run.on_deadlock()
+            if engine and self._socket.recv(len(DEADLOCK_FRAME), socket.MSG_DONTWAIT):
+                engine.on_deadlock()
 
     def _send_loop(self) -> None:
         while self._is_running.wait():
@@ -233,13 +232,10 @@ class Updates:
         current = self._current
         progress = current._take_progress()
         lines = [current.lines.popleft().SerializeToString() for _ in range(len(current.lines))]
-        is_undoable = bool(current._link and current._link.run.undoable_steps)
         state = RunState(
             current._has_waited_for_memory,
             current._resets_attempts,
-            is_undoable,
             current._awaited_child,
-            current._hung_rollback,
             self._scope.user,
         )
         if lines or state != self._state or progress is not None or outcome is not None:

@@ -25,17 +25,6 @@ class TimeLimits:
                 seconds, self._on_timeout, attempt
             )
 
-    def fail_hung_rollbacks(self) -> None:
-        for attempt in [
-            one for one in self._assignments.attempts.values() if one.current._hung_rollback
-        ]:
-            if self._assignments.is_running(attempt) and attempt.outcome is None:
-                self._assignments.abandon(attempt)
-                name, message = "UndoFailedError", attempt.current._hung_rollback
-                outcome = attempt.failed_outside_handler(name, message, retryable=False)
-                self._assignments.report(attempt.create_report(**outcome))
-                self._assignments.start_waiting()
-
     def _on_timeout(self, attempt: Attempt) -> None:
         if self._assignments.is_running(attempt) and attempt.outcome is None:
             outcome = self._stop_late_handler(attempt)

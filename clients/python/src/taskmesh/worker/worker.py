@@ -17,7 +17,6 @@ from ..errors import invalid
 from ..gen.external_worker_service_pb2 import ExternalWorkerHello
 from ..gen.task_pb2 import TypeDefaultsList
 from ..gen.worker_service_pb2 import Fallback
-from ..steps.current_task import TaskLogHandler
 from ..times import Duration, now_ms, seconds_of
 from ..tracing import records_spans
 from ..transport import forks
@@ -29,6 +28,7 @@ from .pool import ProcessPool
 from .prefetch import MAX_TASKS
 from .runners import MAX_CONCURRENCY, LoopRunner, ThreadRunner
 from .session import CHECK_SECONDS, Session
+from .task_log import TaskLogHandler
 from .time_limits import TimeLimits
 
 logger = logging.getLogger("taskmesh")
@@ -146,7 +146,8 @@ class Worker:
 
     async def run(self) -> None:
         """Runs tasks until stopped or cancelled. Running tasks then get `stop_grace` seconds to
-        finish, and the rest are handed back. Coroutines run in the caller's event loop.
+        finish, and the rest are handed back. Coroutines run in the caller's event loop. Unless
+        that comes from `new_event_loop`, a workflow's code outside its steps runs in another one.
 
         :raises RefusedError: if the mesh rejects the worker
         """
@@ -249,9 +250,9 @@ class Worker:
         deadlocks = Deadlocks(
             self._app, self._assignments.slots, self._registration, self._session.awake
         )
-        async for attempt in deadlocks.parents_to_suspend():
-            if link := attempt.current._link:
-                link.run.on_deadlock()
+        async for attempt in deadlocks.blocked_parents():
+            if engine := attempt.current._engine:
+                engine.on_deadlock()
             elif self._pool is not None:
                 self._pool.on_deadlock(attempt)
 
@@ -261,7 +262,6 @@ class Worker:
             await self._session.awake.wait()
             await asyncio.sleep(CHECK_SECONDS)
             self._session.tick()
-            self._time_limits.fail_hung_rollbacks()
             reason = (has_coroutines and self._coroutines.check()) or self._threads.check()
             reason = reason[:MAX_STUCK_CHARACTERS]
             if reason != self._registration.stuck:

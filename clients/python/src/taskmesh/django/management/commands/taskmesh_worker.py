@@ -21,6 +21,7 @@ from taskmesh.cli import add_worker_arguments, exit_if_stuck, run_until_signal, 
 from taskmesh.django.registry import app
 from taskmesh.django.schedules import sync_schedules
 from taskmesh.errors import is_temporary
+from taskmesh.steps.loop import run_in_new_loop
 from taskmesh.worker.pool_child import LOG_FORMAT
 
 logger = logging.getLogger("taskmesh")
@@ -54,7 +55,7 @@ class Command(BaseCommand):
                 self._run_with_reloader(options)
             else:
                 worker = self._prepare(options)
-                asyncio.run(_serve(worker, run_until_signal(worker)))
+                run_in_new_loop(_serve(worker, run_until_signal(worker)))
                 exit_if_stuck(worker)
         except TaskmeshError as error:
             raise CommandError(str(error)) from error
@@ -79,7 +80,7 @@ class Command(BaseCommand):
             worker = self._prepare(options)
             workers.append(worker)
             try:
-                asyncio.run(_serve(worker, worker.run()))
+                run_in_new_loop(_serve(worker, worker.run()))
             finally:
                 stopped.set()
 

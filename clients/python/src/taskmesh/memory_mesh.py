@@ -1,0 +1,230 @@
+"""The strict test harness: the worker's own engine, against tasks and journals in memory.
+
+It replays the handler from the top after every outcome, and skips the time of every wait.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import time
+from collections import Counter, defaultdict
+from typing import Any
+
+from .client.app import Task
+from .client.handle import FINISHED
+from .errors import RefusedError, TaskStoppedError
+from .gen import task_family_pb2 as family_pb
+from .gen import task_pb2
+from .gen import workflow_pb2 as pb
+from .gen.external_worker_service_pb2 import TaskToRun
+from .gen.steps_pb2 import SendEventRequest, StepWrite, Suspension
+from .gen.task_service_pb2 import SubmitTaskRequest
+from .memory_journal import MemoryJournal
+from .steps.calls import REPLAY_NOW
+from .steps.current_task import CurrentTask
+from .steps.mode import Mode, block_on
+from .steps.names import quoted
+from .task_info import status_of
+from .times import now_ms
+from .transport.channel import Channels
+from .transport.connection import Connection
+from .transport.node import Method
+from .transport.versions import WORKFLOW_VERSION
+from .values import json_of
+from .worker.attempt import call_handler, current_task_of, start_run
+
+DEFAULT_MAX_ATTEMPTS, DEFAULT_PRIORITY = 3, 5
+#: Ends a loop that sends reminders until an event arrives.
+MAX_WAKES_WITHOUT_EVENT = 100
+#: A longer run is replayed less and less often, because each replay repeats all earlier calls.
+MAX_EAGER_REPLAYS = 100
+
+
+class MemoryMesh(Connection):
+    known_version = WORKFLOW_VERSION
+
+    def __init__(self) -> None:
+        super().__init__(["memory"], Channels(), timeout=60)
+        self._tasks: dict[str, task_pb2.Task] = {}
+        self._journals: dict[str, MemoryJournal] = defaultdict(MemoryJournal)
+        self._children: dict[str, list[pb.KnownChild]] = defaultdict(list)
+        self._skipped_ms, self._fences = 0, itertools.count(1)
+
+    def _now_ms(self) -> int:
+        return now_ms() + self._skipped_ms
+
+    def _store(self, request: SubmitTaskRequest) -> task_pb2.Task:
+        given = {field.name: value for field, value in request.ListFields()}
+        stored = self._tasks[request.id] = task_pb2.Task(
+            queue="default", priority=DEFAULT_PRIORITY, max_attempts=DEFAULT_MAX_ATTEMPTS
+        )
+        shared = given.keys() & task_pb2.Task.DESCRIPTOR.fields_by_name
+        stored.MergeFrom(task_pb2.Task(**{name: given[name] for name in shared}))
+        stored.status, stored.created_at_ms = task_pb2.TASK_STATUS_PENDING, now_ms()
+        if request.parent:
+            known = pb.KnownChild(id=request.id, type=request.type, origin=request.origin)
+            known.is_required = not request.origin.is_keyed
+            self._children[request.parent].append(known)
+        return stored
+
+    async def _attempt(self, task: Task[..., Any], stored: task_pb2.Task, mode: Mode) -> str:
+        """Returns the result as JSON. If an error ends the task, the undos run first.
+
+        The status becomes FAILED if another attempt follows the error.
+        """
+        journal, cause, wakes = self._journals[stored.id], None, 0
+        #: A replay raises a copy of a step's error, which has no traceback.
+        originals: dict[tuple[int, str], Exception] = {}
+        for replays in itertools.count():
+            engine = (current := self._next_run(task, stored, replays))._worker_engine
+            path, error = journal.path(), None
+            try:
+                await engine.load(mode)
+                work = call_handler(task, current, mode)
+                # A suspension cancels the handler's asyncio task, which must not be the test's.
+                text = await asyncio.create_task(work) if mode is Mode.ASYNC else block_on(work)
+            except asyncio.CancelledError:
+                if engine.run.suspension is None:
+                    raise
+            except Exception as raised:
+                error = raised
+            reached = engine.parts.replay.reached if path or engine.parts_if_used else {}
+            originals = {id: one.error for id, one in reached.items() if one.error} | originals
+            suspension = engine.run.suspension
+            if error is not None:
+                error = next((originals[id] for id in reached if reached[id].error is error), error)
+                will_retry = current.will_retry(error) and error not in originals.values()
+                has_undos = any(one.reversal == pb.REVERSAL_UNDO for one in journal.effects())
+                is_stop = isinstance(error, TaskStoppedError)
+                if will_retry or is_stop or journal.is_rolling_back or not has_undos:
+                    stored.status = task_pb2.TASK_STATUS_FAILED if will_retry else stored.status
+                    raise error
+                cause, journal.is_rolling_back = error, True
+            elif suspension is not None and suspension.rolled_back:
+                journal.is_rolling_back = False
+                raise cause or RuntimeError("the task has finished its rollback")
+            elif suspension is not REPLAY_NOW:
+                is_snooze = suspension is not None and not suspension.HasField("known_events")
+                if (missing := path - reached.keys()) and not (
+                    is_snooze or journal.is_rolling_back
+                ):
+                    raise TaskStoppedError(
+                        f"a replay has taken another path, without the call {quoted(min(missing)[1])}"
+                        ": read the clock with ctx.now(), and move I/O and random values into steps"
+                    )
+                if suspension is None:
+                    return text
+                wakes = wakes + 1 if is_snooze or self._lacks_event(journal) else 0
+                await self._resume(stored, suspension, wakes > MAX_WAKES_WITHOUT_EVENT, mode)
+            time.sleep(0.001)  # noqa: ASYNC251  # A handler that reads the clock gets another time.
+        raise AssertionError("unreachable")
+
+    def _next_run(self, task: Task[..., Any], stored: task_pb2.Task, replays: int) -> CurrentTask:
+        shared = (
+            "type data queue priority max_attempts concurrency_key metadata after created_at_ms"
+        )
+        assigned = TaskToRun(**{name: getattr(stored, name) for name in shared.split()})
+        assigned.task_id, assigned.fence = stored.id, next(self._fences)
+        assigned.attempt = 1 if self._journals[stored.id].is_rolling_back else stored.attempts
+        assigned.resumed = True
+        start_run(task, assigned, current := current_task_of(assigned))
+        engine = current._worker_engine
+        engine.run.replays_after = 2 ** max(0, replays - MAX_EAGER_REPLAYS).bit_length()
+        engine.needs_own_loop |= replays > 0
+        return current
+
+    def _lacks_event(self, journal: MemoryJournal) -> bool:
+        waits = (one for one in journal.calls.values() if one.status == pb.CALL_STATUS_OPEN)
+        return any(one.kind == pb.CALL_KIND_EVENT and not one.wake_at_ms for one in waits)
+
+    async def _resume(
+        self, stored: task_pb2.Task, suspension: Suspension, is_hopeless: bool, mode: Mode
+    ) -> None:
+        """Children take no time. Otherwise the clock advances to the end of the earliest wait."""
+        has_event = self._journals[stored.id].known_events > suspension.known_events
+        if suspension.children or suspension.child_ids or (suspension.events and has_event):
+            return
+        if is_hopeless or not suspension.HasField("snooze_ms"):
+            subject = f"event {suspension.events[0]!r}" if suspension.events else "its condition"
+            raise AssertionError(
+                f"the task would wait forever for {subject}; pass events with FakeContext(events=...)"
+            )
+        self._skipped_ms += suspension.snooze_ms
+
+    def _related(self, id: str, descendants: bool) -> list[task_pb2.Task]:
+        found = []
+        for child in self._children.get(id, ()):
+            found += [
+                self._tasks[child.id],
+                *(self._related(child.id, True) if descendants else ()),
+            ]
+        return found
+
+    def _sync(self, id: str) -> pb.SyncWorkflowResponse:
+        journal = self._journals[id]
+        state = journal.state(self._now_ms())
+        state.has_children = id in self._children
+        for call in (one for one in state.calls if one.status == pb.CALL_STATUS_OPEN):
+            if call.kind == pb.CALL_KIND_INVOKE and call.child_id in self._tasks:
+                tasks = [self._tasks[call.child_id]]
+            elif call.kind == pb.CALL_KIND_CHILDREN:
+                tasks = self._related(id, journal.facts[call.kind, call.name].descendants)
+            else:
+                continue
+            for child in (one for one in tasks if one.error.name == TaskStoppedError.__name__):
+                state.stop.reason = f"child {child.id} has stopped: {child.error.message}"
+            if all(one.status in FINISHED for one in tasks):
+                call.ready.CopyFrom(_outcome_of(call.kind, tasks))
+        return state
+
+    async def record_step(self, step: StepWrite) -> None:
+        self._journals[step.task_id].append(step.fact, step.value, self._now_ms())
+
+    async def send_event(self, request: SendEventRequest) -> bool:
+        self._journals[request.id].add_event(request.name, request.value, self._now_ms())
+        return True
+
+    async def get_task(self, id: str, wait: float, min_index: int, linearizable: bool) -> Any:
+        if id not in self._tasks:
+            raise RefusedError("not_found", f"task {id} does not exist")
+        return self._tasks[id]
+
+    async def read(self, method: Method, request: Any) -> Any:
+        if isinstance(request, pb.SyncWorkflowRequest):
+            return self._sync(request.id)
+        if isinstance(request, pb.ListKnownChildrenRequest):
+            return pb.ListKnownChildrenResponse(children=self._children[request.id])
+        if not isinstance(request, family_pb.ListTaskResultsRequest):
+            return await super().read(method, request)
+        if request.relation == family_pb.TASK_RELATION_DEPENDENCIES:
+            tasks = [self._tasks[id] for id in self._tasks[request.id].after]
+        else:
+            tasks = self._related(request.id, request.relation != family_pb.TASK_RELATION_CHILDREN)
+        page = family_pb.ListTaskResultsResponse()
+        for one in tasks:
+            error = one.error if one.HasField("error") else None
+            page.results.add(
+                id=one.id, type=one.type, status=one.status, result=one.result, error=error
+            )
+        return page
+
+
+def _outcome_of(kind: int, tasks: list[task_pb2.Task]) -> pb.ReadyOutcome:
+    counts = Counter(status_of(one.status) for one in tasks)
+    has_failures = counts["completed"] < len(tasks)
+    if kind == pb.CALL_KIND_CHILDREN:
+        value = {name: counts[name] for name in ("completed", "dead", "cancelled")}
+        text = json_of({"total": len(tasks), **value})
+        return pb.ReadyOutcome(type=pb.FACT_TYPE_COMPLETED, value=text, has_failures=has_failures)
+    (child,) = tasks
+    if not has_failures:
+        return pb.ReadyOutcome(type=pb.FACT_TYPE_COMPLETED, value=child.result)
+    error = {"name": child.error.name, "message": child.error.message}
+    failure = {
+        "id": child.id,
+        "type": child.type,
+        "status": status_of(child.status),
+        "error": error,
+    }
+    return pb.ReadyOutcome(type=pb.FACT_TYPE_FAILED, value=json_of(failure))

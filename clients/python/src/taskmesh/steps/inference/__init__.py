@@ -1,1 +1,0 @@
-"""Guesses what a workflow has not declared. The engine imports only `interface`."""

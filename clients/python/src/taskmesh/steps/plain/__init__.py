@@ -1,1 +1,0 @@
-"""The rules of handlers that are not declared as workflows."""

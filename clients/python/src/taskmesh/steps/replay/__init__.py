@@ -1,1 +1,0 @@
-"""Replays a handler. Calls are matched by name, and their outcomes keep the recorded order."""

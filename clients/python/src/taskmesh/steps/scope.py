@@ -1,0 +1,92 @@
+"""A scope: the handler, one item of `each`, or one try of a step. It names and orders its calls."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any
+from weakref import WeakKeyDictionary, WeakSet
+
+from .names import numbered, shortened
+
+
+class Scope:
+    """Hold the run's lock to change it.
+
+    :param prefix: of the names of its calls, with the final "/"
+    :param key: for the try of a step or an undo, returns its idempotency key
+    """
+
+    def __init__(
+        self,
+        run: object,
+        prefix: str = "",
+        parent: Scope | None = None,
+        key: Callable[[], str] | None = None,
+    ) -> None:
+        self.run, self.prefix, self.parent, self.key = run, prefix, parent, key
+        self.is_nested = key is not None
+        #: The thread or asyncio task that runs its function.
+        self.owner: object = None
+        #: Whether a call has followed something other than an outcome, such as I/O.
+        self.is_marked = self.has_overlapped = False
+        self.has_inserted = self.has_timeout = self.is_aborted = False
+        #: The full name of its latest call, after which timers and clock readings are named.
+        self.latest = f"{prefix}start"
+        self.open_calls: dict[Any, None] = {}
+        #: The calls whose failures it has received since its latest call.
+        self.unseen: list[Any] = []
+        #: The number of its children without a key, by type and data.
+        self.occurrences: dict[str, int] = {}
+        #: For each `submit_many`: the rejections that it has not read.
+        self.rejections: list[dict[int, Any]] = []
+        #: Set while a scheduler follows its turns. The loop calls it for each callback.
+        self.on_activity: Callable[[], object] | None = None
+        #: The loop adds to these. A cancelled timer and a finished task drop out.
+        self.timers: WeakKeyDictionary[Any, None] = WeakKeyDictionary()
+        self.tasks: WeakSet[Any] = WeakSet()
+        self._numbers: dict[tuple[int, str], int] = {}
+
+    def claim(self, kind: int, name: str) -> tuple[str, bool]:
+        """Returns the full name of a call, and whether it repeats a name."""
+        number = self._numbers.get((kind, name), 0) + 1
+        while number > 1 and (kind, numbered(name, number)) in self._numbers:
+            number += 1
+        self._numbers[kind, name] = number
+        self._numbers.setdefault((kind, numbered(name, number)), 1)
+        return shortened(self.prefix + numbered(name, number)), number > 1
+
+    def claim_after_latest(self, kind: int, suffix: str = "") -> str:
+        return self.claim(kind, self.latest.removeprefix(self.prefix) + suffix)[0]
+
+    def lineage(self) -> Iterator[Scope]:
+        scope: Scope | None = self
+        while scope is not None:
+            yield scope
+            scope = scope.parent
+
+
+current_scope: ContextVar[Scope | None] = ContextVar("taskmesh_scope", default=None)
+
+
+@contextmanager
+def setting(variable: ContextVar[Any], value: object) -> Iterator[None]:
+    token = variable.set(value)
+    try:
+        yield
+    finally:
+        variable.reset(token)
+
+
+def is_step_aborted() -> bool:
+    """Whether the caller is inside a step whose result nothing needs any more."""
+    scope = current_scope.get()
+    return scope is not None and any(one.is_aborted for one in scope.lineage())
+
+
+def current_branch() -> object:
+    """The caller's asyncio task or thread."""
+    return (asyncio._get_running_loop() and asyncio.current_task()) or threading.current_thread()
