@@ -16,7 +16,7 @@ from test_values import BIG, ID, Pair, Row, Size
 
 from taskmesh import App, InvalidDataError, NonRetryableError
 from taskmesh.errors import is_retryable
-from taskmesh.steps.progress import progress_of
+from taskmesh.progress import progress_of
 from taskmesh.steps.step_values import step_json, step_result
 from taskmesh.values import Match, MismatchError, restore
 from taskmesh.worker.attempt import UnusableResult, result_of

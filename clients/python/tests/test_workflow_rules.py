@@ -1,385 +1,480 @@
-"""The rules of declared workflows. Running a FakeContext again is an operator's retry."""
+"""Programs that once completed with a wrong result, and the rules that the test harness enforces."""
 
 import asyncio
-from contextlib import suppress
+import random
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
+from datetime import UTC, datetime, timedelta
 from typing import Any
-from unittest.mock import Mock
 
-import pool_workflow
 import pytest
-from conftest import eventually
+from simulation import Crashed, Simulation, crash_once
 
 from taskmesh import (
     App,
     Backoff,
+    ChildFailedError,
     NonRetryableError,
-    RefusedError,
-    ReplayDivergedError,
-    RetryAfterError,
     Step,
-    Submission,
-    TaskFailedError,
+    TaskStoppedError,
     current_task,
 )
-from taskmesh.gen.steps_pb2 import STEP_KIND_RUN
-from taskmesh.testing import FakeContext, TemporaryMesh, eager
+from taskmesh.gen import workflow_pb2 as pb
+from taskmesh.testing import FakeContext, capture, eager
+
+DAY = 86_400
 
 
-def saga(charge: Mock, cancel: Mock) -> Any:
-    def trip() -> Any:
-        try:
-            return current_task().step("charge", charge)
-        except OSError:
-            current_task().step("cancel", cancel)
-            raise
-
-    return trip
+@pytest.fixture
+def app() -> App:
+    return App()
 
 
-@pytest.mark.parametrize(
-    ("options", "step", "tries"),
-    [
-        ({}, Step("a", backoff=Backoff(60)), 3),
-        ({"max_attempts": 5}, "a", 5),
-        ({"max_attempts": 5, "step_max_attempts": 4}, "a", 4),
-        ({"step_max_attempts": 4}, Step("a", max_attempts=2), 2),
-        ({"retry_on": KeyError}, "a", 1),
-    ],
-)
-def test_each_retry_of_the_task_gives_an_uncaught_step_its_attempts(
-    options: Any, step: Any, tries: int
-) -> None:
-    context, call = FakeContext(), Mock(side_effect=OSError)
-    task = App().workflow(**options)(lambda: current_task().step(step, call))
-    for retries in (1, 2):
-        with pytest.raises(OSError):
-            context.run(task)
-        assert call.call_count == tries * retries
+@pytest.fixture
+def effects() -> list[Any]:
+    return []
 
 
-@pytest.mark.parametrize("option", ["step_max_attempts", "step_backoff", "step_timeout"])
-def test_an_invalid_default_is_named(option: str) -> None:
-    with pytest.raises(RefusedError, match=f"^{option} must"):
-        App().workflow(**{option: 0})
+def fail(error: Exception) -> None:
+    raise error
 
 
-def test_a_retry_continues_a_compensation_but_does_not_pass_it() -> None:
-    charge, cancel = Mock(side_effect=OSError), Mock(side_effect=[KeyError] * 3 + [None])
-    context, task = FakeContext(), App().workflow(saga(charge, cancel))
-    for error in (KeyError, OSError):
-        with pytest.raises(error):
-            context.run(task)
-    with pytest.raises(NonRetryableError, match=r"'charge'.*--from-step"):
-        context.run(task)
-
-    assert (charge.call_count, cancel.call_count) == (3, 4)
+def key() -> str:
+    return current_task().idempotency_key
 
 
-def test_a_retry_renews_the_attempts_of_a_step_that_was_still_retrying(
-    taskmesh_mesh: TemporaryMesh,
-) -> None:
-    app, slow = App(), Mock(side_effect=[RetryAfterError(3_600), OSError, "slow"])
-    fatal = Mock(side_effect=[OSError, OSError, "fatal"])
-
-    @app.workflow(max_attempts=2, backoff=Backoff(0.001))
-    async def both() -> Any:
+def test_a_cancelled_order_that_has_shipped_is_not_refunded(app: App, effects: list[str]) -> None:
+    @app.workflow
+    def order() -> None:
         ctx = current_task()
-        return await asyncio.gather(ctx.astep("slow", slow), ctx.astep("fatal", fatal))
+        ctx.step(Step("charge", undo=lambda _: effects.append("refund")), effects.append, "charge")
+        ctx.step(Step("ship", final=True), effects.append, "ship")
+        ctx.wait_for_event("delivered")
 
-    with taskmesh_mesh.run(app):
-        handle = both.submit()
-        dead = handle.wait(timeout=60)
-        assert (dead.status, dead.attempts) == ("dead", 1)
-        handle.retry()
-        assert handle.result(timeout=60) == ["slow", "fatal"]
+    mesh = Simulation()
+    mesh.once(order)
+    mesh.cancel()
 
-
-def test_a_pool_process_runs_a_workflow(taskmesh_mesh: TemporaryMesh) -> None:
-    with taskmesh_mesh.run(pool_workflow.app, pool="process", concurrency=1):
-        assert pool_workflow.count.submit().result(timeout=60) == [0, 1]
+    assert mesh.finish(order).is_final
+    assert effects == ["charge", "ship"]
 
 
-def test_eager_mode_retries_steps_and_not_the_task() -> None:
-    app, charge, cancel = App(), Mock(side_effect=OSError), Mock(return_value=None)
-    with eager(app), pytest.raises(OSError):
-        app.workflow(saga(charge, cancel)).submit()
-
-    assert (charge.call_count, cancel.call_count) == (3, 1)
-
-
-@pytest.mark.parametrize("compensates", [False, True])
-def test_a_plain_handler_reports_a_rerun_after_a_compensation(compensates: bool) -> None:
-    charge = Mock(side_effect=[OSError if compensates else KeyError, "paid"])
-    context, task = FakeContext(), App().task(saga(charge, Mock(return_value=None)))
-    with pytest.raises((OSError, KeyError)):
-        context.run(task)
-
-    assert context.run(task) == "paid"
-    notice = STEP_KIND_RUN, "taskmesh:notice:step-rerun:charge"
-    assert (notice in context._mesh.steps) == compensates
-
-
-def test_repeated_names_are_numbered() -> None:
-    context, names = FakeContext(), ["a", "a#2", "a", "x" * 256, "x" * 256]
-    context.run(App().workflow(lambda: [current_task().step(name, int) for name in names]))
-
-    assert list(context.steps)[:3] == ["a", "a#2", "a#3"]
-    assert [len(name) for name in context.steps][3:] == [256, 256]
-
-
-def test_nested_steps_do_not_multiply_their_tries() -> None:
-    first, between = Mock(return_value=1), Mock(side_effect=[KeyError, None, None])
-    second = Mock(side_effect=[OSError] * 3 + [2])
-
-    def outer() -> Any:
-        current_task().step("inner", first)
-        between()
-        return current_task().step("inner", second)
-
-    context, task = FakeContext(), App().workflow(lambda: current_task().step("outer", outer))
-    with pytest.raises(OSError):
-        context.run(task)
-    context.run(task)
-
-    assert context.steps == {"outer/inner": 1, "outer/inner#2": 2, "outer": 2}
-    assert first.call_count == 1
-
-
-@pytest.mark.parametrize(
-    ("before", "effect", "after", "tries"),
-    [
-        ("task", "step", "workflow", 1),
-        ("task", "child", "workflow", 1),
-        ("task", "", "workflow", 3),
-        ("workflow", "step", "task", 3),
-        ("workflow", "child", "task", 3),
-    ],
-)
-def test_a_task_keeps_its_rules(before: str, effect: str, after: str, tries: int) -> None:
-    app, context, call = App(), FakeContext(events={"early": 1}), Mock(side_effect=OSError)
-
-    def start() -> None:
-        if effect == "step":
-            current_task().step("first", int)
-        elif effect == "child":
-            app.submit("mail", key="first")
-
-    context.run(getattr(app, before)(start))
-    with pytest.raises(OSError):
-        context.run(getattr(app, after)(lambda: current_task().step("second", call)))
-    assert call.call_count == tries
-
-
-def test_a_child_whose_data_changes_needs_a_key() -> None:
-    app, context = App(), FakeContext()
-
+def test_a_step_that_declares_nothing_after_an_undo_is_announced(app: App) -> None:
     @app.workflow
-    def notify() -> None:
-        with suppress(BaseException):
-            app.submit("mail", current_task().fence)
-        current_task().sleep("pause", 60)
+    def order() -> None:
+        current_task().step("read", int)
+        current_task().step(Step("charge", undo=print), int)
+        current_task().step("ship", int)
 
-    with pytest.raises(ReplayDivergedError, match="Give each child a key"):
-        context.run(notify)
-    assert len(context.submitted) == 1
+    mesh = Simulation()
+    mesh.finish(order)
+
+    assert [one.name for one in mesh.facts if one.type == pb.FACT_TYPE_STARTED] == [
+        "charge",
+        "ship",
+    ]
 
 
-@pytest.mark.parametrize("is_batch", [False, True])
-def test_except_exception_does_not_catch_a_missing_key(is_batch: bool) -> None:
-    app, caught = App(), Mock()
-    mail = app.task(name="mail")(lambda fence: None)
-
+@pytest.mark.parametrize("has_each", [False, True])
+def test_a_list_that_shrinks_loses_no_row(app: App, effects: list[int], has_each: bool) -> None:
     @app.workflow
-    def notify() -> None:
-        fence = current_task().fence
-        try:
-            app.submit_many([mail.submission(fence)]) if is_batch else mail.submit(fence)
-        except Exception as error:
-            caught(error)
-        current_task().sleep("pause", 60)
+    def mail() -> None:
+        ctx, rows = current_task(), [row for row in range(4) if row not in effects]
 
-    with pytest.raises(ReplayDivergedError, match="Give each child a key"):
-        FakeContext().run(notify)
-    caught.assert_not_called()
+        def send(row: int) -> None:
+            if row == 2 and len(rows) == 4:
+                raise OSError("once")
+            ctx.step("send", effects.append, row)
 
+        ctx.each("rows", rows, send, key=int) if has_each else [send(row) for row in rows]
 
-@pytest.mark.parametrize(("commits", "status"), [(True, "dead"), (False, "completed")])
-def test_a_wait_keeps_the_statuses_that_the_handler_has_acted_on(
-    commits: bool, status: str
-) -> None:
-    app, context, rows = App(), FakeContext(children=[OSError()]), [1]
-
-    @app.workflow
-    def parent() -> list[str]:
-        for row in rows:
-            app.submit("mail", row)
-        children = current_task().wait_for_children()
-        if commits:
-            current_task().step("report", int)
-        return [child.status for child in children.results()]
-
-    assert context.run(parent) == ["dead"]
-    (child,) = context._mesh._children.values()
-    child.status = "TASK_STATUS_COMPLETED"
-    child.ClearField("error")
-    assert context.run(parent) == [status]
-    rows.append(2)
-    assert context.run(parent) == ["completed", "completed"]
+    if has_each:
+        Simulation().finish(mail, retries=OSError)
+        assert sorted(effects) == [0, 1, 2, 3]
+    else:
+        with pytest.raises(TaskStoppedError, match=r"other arguments.*ctx\.each"):
+            Simulation().finish(mail, retries=OSError)
 
 
-@pytest.mark.parametrize(("first", "second"), [(100, 1_000), (1_000, 100)])
-def test_a_wait_that_inherits_a_slot_has_its_own_timeout(first: int, second: int) -> None:
-    async def chat() -> Any:
-        with suppress(TimeoutError):
-            await asyncio.wait_for(current_task().await_for_event("message", first), 50)
-        return await current_task().await_for_event("message", second, "silence")
-
-    context = FakeContext()
-    assert context.run(App().workflow(chat)) == "silence"
-    assert second < context._mesh._now_ms / 1000 <= second + 50
-
-
-def test_events_with_ids_are_queued(taskmesh_mesh: TemporaryMesh) -> None:
-    app = App()
-
-    @app.workflow
-    def chat() -> list[str]:
-        return [current_task().wait_for_event("message") for _ in range(3)]
-
-    with taskmesh_mesh.run(app):
-        handle = chat.submit()
-        created = [handle.send_event("message", id, event_id=id) for id in "abac"]
-        assert handle.result(timeout=60) == ["a", "b", "c"]
-    assert created == [True, True, False, True]
-
-
-@pytest.mark.parametrize(("has_keys", "is_in_step"), [(True, False), (False, False), (False, True)])
-def test_a_retry_from_a_step_detaches_changed_children(
-    taskmesh_mesh: TemporaryMesh, has_keys: bool, is_in_step: bool
-) -> None:
-    app, look_up, sent = App(), Mock(side_effect=["wrong", "right"]), []
+def test_a_shrinking_list_of_children_stops_until_they_have_keys(app: App) -> None:
+    marked, options = set(), {"has_keys": False}
 
     @app.task
-    def audit(to: str) -> str:
-        return f"audited {to}"
+    def send(row: int) -> None: ...
 
-    @app.task(max_attempts=1)
-    def mail(to: str) -> str:
-        sent.append(to)
-        audit.submit(to)
-        assert to != "wrong"
-        return to
+    @app.task
+    def mail() -> None:
+        for row in sorted({0, 1, 2, 3} - marked):
+            send.with_options(key=row if options["has_keys"] else None).submit(row)
+            marked.add(row)
+            if marked == {0, 1}:
+                raise OSError("once")
 
-    def submit(address: str) -> None:
-        for key, to in (("customer", address), ("copy", "archive")):
-            (mail.with_options(key=key) if has_keys else mail).submit(to)
+    mesh = Simulation()
+    with pytest.raises(TaskStoppedError, match="give each child a key"):
+        mesh.finish(mail, retries=OSError)
+    options["has_keys"] = True
+    marked.discard(1)
+    marked.add(4)
+    mesh.finish(mail)
+
+    assert mesh.children == [{"row": row} for row in range(4)]
+
+
+@pytest.mark.parametrize("is_guarded", [False, True])
+def test_a_renamed_step_with_an_undo_does_not_run_again(
+    app: App, effects: list[str], is_guarded: bool
+) -> None:
+    version = [1]
 
     @app.workflow
-    def order() -> list[str]:
+    def order() -> None:
         ctx = current_task()
-        if is_in_step:
-            ctx.step("address", lambda: submit(look_up()))
-        else:
-            submit(ctx.step("address", look_up))
-        if (children := ctx.wait_for_children(descendants=True)).dead:
-            raise NonRetryableError("a child is dead")
-        ctx.sleep("replay", 0)
-        return [child.result for child in children.results()]
+        is_new = version[0] == 2 and (not is_guarded or ctx.patched("rename"))
+        ctx.step(Step("charge" if is_new else "bill", undo=print), effects.append, "charge")
+        ctx.sleep("day", DAY)
 
-    with taskmesh_mesh.run(app):
-        handle = order.submit()
-        with pytest.raises(TaskFailedError, match="a child is dead"):
-            handle.result(timeout=60)
-        handle.retry(from_step="address")
-        assert handle.result(timeout=60) == ["archive", "audited archive", "right", "audited right"]
-    assert sorted(sent) == ["archive", "right", "wrong"]
+    mesh = Simulation()
+    mesh.once(order)
+    version[0] = 2
+    if is_guarded:
+        mesh.finish(order)
+    else:
+        with pytest.raises(TaskStoppedError, match="taskmesh resolve test 'charge' --done"):
+            mesh.finish(order)
+
+    assert effects == ["charge"]
 
 
-def test_a_wait_ignores_an_unfinished_detached_child(taskmesh_mesh: TemporaryMesh) -> None:
-    app, look_up = App(), Mock(side_effect=["wrong", "right"])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_rollback_finishes_an_interrupted_step_with_its_key(app: App, is_async: bool) -> None:
+    charges, refunds = [], []
+    step = Step("charge", undo=lambda payment: refunds.append((payment, key())))
+
+    def charge() -> str:
+        charges.append(key())
+        return "payment"
+
+    def order() -> None:
+        current_task().step(step, charge)
+
+    async def aorder() -> None:
+        await current_task().astep(step, charge)
+
+    task = app.workflow(aorder if is_async else order)
+    mesh = Simulation(crash_once(pb.FACT_TYPE_COMPLETED, "charge"))
+    with pytest.raises(Crashed):
+        mesh.once(task)
+    mesh.cancel()
+
+    assert mesh.finish(task).rolled_back
+    assert charges == [charges[0]] * 2
+    assert [payment for payment, undo_key in refunds if undo_key != charges[0]] == ["payment"]
+
+
+@pytest.mark.parametrize("is_until", [False, True])
+def test_reminders_are_sent_on_time_or_not_at_all(app: App, is_until: bool) -> None:
+    mesh, sent = Simulation(), []
+    start = datetime.fromtimestamp(mesh._now_ms() / 1000, UTC)
+
+    def days_passed() -> float:
+        return (mesh._now_ms() / 1000 - start.timestamp()) / DAY
 
     @app.workflow
-    def mail(to: str) -> None:
-        current_task().wait_for_event("send")
-
-    @app.workflow
-    async def order() -> int:
+    def remind() -> None:
         ctx = current_task()
-        child = await mail.with_options(key="customer").asubmit(
-            to := await ctx.astep("to", look_up)
-        )
-        if to == "wrong":
-            raise NonRetryableError("wrong address")
+        for day in (1, 2, 3):
+            if is_until:
+                ctx.sleep_until("until", start + timedelta(days=day))
+            elif (left := day - days_passed()) > 0:
+                ctx.sleep("until", left * DAY)
+            ctx.step("remind", lambda: sent.append(round(days_passed())))
+
+    if is_until:
+        mesh.finish(remind)
+        assert sent == [1, 2, 3]
+    else:
+        with pytest.raises(TaskStoppedError, match="sleep_until"):
+            mesh.finish(remind)
+        assert sent == [1]
+
+
+def test_every_step_has_the_key_of_earlier_releases(app: App) -> None:
+    @app.task
+    def plain() -> list[str]:
+        ctx = current_task()
+        return [ctx.step("a", key), ctx.step("a", key), ctx.step("b", ctx.step, "c", key)]
+
+    mesh = Simulation()
+    mesh._key_seed = "01MAP091JF9HRV25KHJ2Y60QTE"
+
+    assert mesh.finish(plain) == [
+        "f22c1a3d-63d8-4318-93c8-8deb34834ab0",
+        "891d82bf-8613-42eb-b0b8-9ab00d97c5cb",
+        "807d87e5-ead1-45aa-8520-4ac49fd1be2e",
+    ]
+
+
+def test_a_retry_after_a_failed_undo_charges_only_once_more(app: App, effects: list[str]) -> None:
+    problems = [OSError("no refund")] * 3
+
+    def refund(payment: str) -> None:
+        fail(problems.pop()) if problems else effects.append(f"refund {payment}")
+
+    @app.workflow
+    def order() -> str:
+        payment = current_task().step(Step("charge", undo=refund), key)
+        if not effects:
+            raise NonRetryableError("declined")
+        return payment
+
+    ctx = FakeContext()
+    with pytest.raises(TaskStoppedError, match="undo:charge"):
+        ctx.run(order)
+    first = ctx.steps["charge"]
+    with pytest.raises(NonRetryableError, match="declined"):
+        ctx.run(order)
+
+    assert effects == [f"refund {first}"]
+    assert ctx.run(order) != first
+
+
+def test_a_parent_cannot_catch_the_stop_of_its_child(app: App, effects: list[str]) -> None:
+    @app.workflow
+    def child() -> None:
+        current_task().step("charge", object)
+
+    @app.workflow
+    def parent() -> None:
         try:
-            return (await ctx.await_for_children()).total
-        except asyncio.CancelledError:
-            suspended_for.append(child)
-            raise
-
-    suspended_for: list[Any] = []
-    with taskmesh_mesh.run(app):
-        handle = order.submit()
-        assert handle.wait(timeout=60).status == "dead"
-        handle.retry(from_step="to")
-        eventually("the parent waits", lambda: suspended_for)[0].send_event("send")
-        assert handle.result(timeout=60) == 1
-
-
-def test_an_event_after_a_local_timeout_reaches_the_next_wait(taskmesh_mesh: TemporaryMesh) -> None:
-    app = App()
-
-    @app.workflow
-    async def chat() -> Any:
-        ctx, timed_out = current_task(), asyncio.Event()
-        keeps_slot = asyncio.create_task(ctx.astep("busy", timed_out.wait))
-        first = await ctx.await_for_event("message", 0.01)
-        timed_out.set()
-        await keeps_slot
-        await ctx.astep("send", app.handle(ctx.id).asend_event, "message", "late")
-        return [first, await ctx.await_for_event("message")]
-
-    with taskmesh_mesh.run(app):
-        assert chat.submit().result(timeout=60) == [None, "late"]
-
-
-def test_a_batch_of_children_shares_its_markers() -> None:
-    app, context = App(), FakeContext()
-
-    @app.workflow
-    async def fan_out() -> int:
-        await app.asubmit_many(Submission("mail", row) for row in range(100))
-        await current_task().asleep("replay", 60)
-        return (await current_task().await_for_children()).total
-
-    assert context.run(fan_out) == 100
-    assert sum(name.startswith("taskmesh:submitted:") for _, name in context._mesh.steps) == 2
-
-
-def test_a_replay_does_not_take_another_branch_for_an_inexact_error() -> None:
-    class Declined(Exception):
-        """A replay cannot import it."""
-
-    def pay() -> None:
-        ctx = current_task()
-        try:
-            ctx.step("charge", Mock(side_effect=Declined))
-        except Declined:
-            ctx.step("invoice", int)
+            child.invoke()
         except Exception:
-            ctx.step("cancel", int)
-        ctx.sleep("replay", 60)
+            current_task().step("fallback", effects.append, "fallback")
 
-    context = FakeContext()
-    with pytest.raises(ReplayDivergedError, match="module level"):
-        context.run(App().workflow(pay))
-    assert list(context.steps) == ["invoice"]
+    with eager(app), pytest.raises(TaskStoppedError, match="cannot be stored"):
+        parent.submit()
+
+    assert effects == []
 
 
-def test_a_blocking_step_can_raise_stop_iteration() -> None:
-    def drain() -> None:
-        with pytest.raises(StopIteration):
-            current_task().step("next", next, iter(()))
-        current_task().sleep("replay", 60)
+def test_only_a_failure_that_a_later_call_has_seen_survives_a_retry(app: App) -> None:
+    is_fixed = []
 
-    drain()
-    FakeContext().run(App().workflow(drain))
+    def send(row: str) -> str:
+        return row if is_fixed or row == "a" else fail(NonRetryableError(row))
+
+    @app.workflow
+    def mail() -> list[Any]:
+        ctx = current_task()
+        try:
+            first = ctx.step("first", send, "x")
+        except NonRetryableError:
+            first = ctx.step("fallback", str, "fallback")
+        return [first, *ctx.each("rows", "bac", lambda row: ctx.step("send", send, row), key=str)]
+
+    ctx = FakeContext()
+    with pytest.raises(NonRetryableError, match="b"):
+        ctx.run(mail)
+    assert "rows/a/send" in ctx.steps
+    is_fixed.append(True)
+
+    assert ctx.run(mail) == ["fallback", "b", "a", "c"]
+
+
+async def undeclared(ctx: Any) -> None:
+    await ctx.astep(Step("charge", undo=print), int)
+    await ctx.astep("ship", int)
+
+
+async def repeat_after_io(ctx: Any) -> None:
+    for _ in range(2):
+        await asyncio.to_thread(int)
+        await ctx.astep("send", int)
+
+
+async def overlap_after_io(ctx: Any) -> None:
+    await asyncio.to_thread(int)
+    await asyncio.gather(ctx.astep("a", int), ctx.astep("b", int))
+
+
+async def repeat_in_step(ctx: Any) -> None:
+    await ctx.astep("outer", lambda: asyncio.gather(ctx.astep("a", int), ctx.astep("a", int)))
+
+
+async def rival_waits(ctx: Any) -> None:
+    for _ in range(2):
+        waits = ctx.await_for_event("approval"), ctx.asleep("day", DAY)
+        await asyncio.wait(map(asyncio.create_task, waits), return_when=asyncio.FIRST_COMPLETED)
+
+
+async def random_path(ctx: Any) -> None:
+    await ctx.astep(f"step {random.random()}", int)
+
+
+async def clock_sleep(ctx: Any) -> None:
+    await ctx.asleep("until", ctx.created_at.timestamp() + DAY - time.time())
+
+
+async def clock_child(ctx: Any) -> None:
+    await ctx.app.asubmit("child", {"at": time.time()})
+    await ctx.astep("next", int)
+
+
+async def shorter_replay(ctx: Any) -> None:
+    if not ctx.effects:
+        await ctx.astep("send", ctx.effects.append, 1)
+
+
+async def blocking_wait(ctx: Any) -> None:
+    ctx.sleep("day", DAY)
+
+
+async def unstorable(ctx: Any) -> None:
+    try:
+        await ctx.astep("charge", object)
+    except BaseException:
+        await ctx.astep("fallback", pytest.fail)
+
+
+@pytest.mark.parametrize("harness", ["fake", "eager", "capture"])
+@pytest.mark.parametrize(
+    ("program", "reason"),
+    [
+        (undeclared, '"ship" follows a step with an undo'),
+        (repeat_after_io, '"send#2" repeats a name'),
+        (overlap_after_io, '"b" overlaps with "a"'),
+        (repeat_in_step, '"outer/a#2" repeats a name'),
+        (rival_waits, "reuse or cancel the first wait"),
+        (random_path, "another path, and made the new call"),
+        (clock_sleep, "another duration"),
+        (clock_child, "give each child a key"),
+        (shorter_replay, 'another path, without the call "send"'),
+        (blocking_wait, "the prefix `a`"),
+        (unstorable, "cannot be stored"),
+    ],
+)
+def test_the_harness_rejects_a_broken_rule(
+    app: App, effects: list[Any], harness: str, program: Any, reason: str
+) -> None:
+    app.task(name="child")(lambda at: None)
+
+    @app.workflow
+    async def task() -> None:
+        ctx: Any = current_task()
+        ctx.app, ctx.effects = app, effects
+        await program(ctx)
+
+    with pytest.raises(TaskStoppedError, match=reason):
+        if harness == "fake":
+            FakeContext().run(task)
+        with (eager if harness == "eager" else capture)(app) as mesh:
+            task.submit()
+            mesh.run_all()
+
+
+def test_parallel_steps_in_the_handlers_own_threads_stop(app: App) -> None:
+    @app.workflow
+    def task() -> None:
+        ctx = current_task()
+        with ThreadPoolExecutor(1) as pool:
+            for _ in range(2):
+                pool.submit(copy_context().run, ctx.step, "send", int).result()
+
+    with pytest.raises(TaskStoppedError, match=r"repeats a name.*ctx\.each"):
+        FakeContext().run(task)
+
+
+def test_the_harness_runs_a_function_once_and_repeats_no_output(
+    app: App, effects: list[Any]
+) -> None:
+    @app.task
+    def double(number: int) -> int:
+        return number * 2 if number else fail(NonRetryableError("zero"))
+
+    @app.workflow
+    def task() -> list[Any]:
+        ctx = current_task()
+        before = ctx.now()
+        for percent in (10, 20):
+            ctx.progress(percent)
+            ctx.step("work", effects.append, percent)
+        double.submit(1)
+        ctx.sleep("day", DAY)
+        with pytest.raises(ChildFailedError, match="zero"):
+            double.invoke(0)
+        return [double.invoke(2), ctx.wait_for_children().total, (ctx.now() - before).days]
+
+    ctx = FakeContext(children=[2, ValueError("zero"), 4])
+    assert ctx.run(task) == [4, 3, 1]
+    assert (ctx.progressed, len(ctx.submitted), ctx.sleeps) == ([10, 20], 3, {"day": DAY})
+    with eager(app) as mesh:
+        assert task.submit().result() == [4, 3, 1]
+
+    assert effects == [10, 20] * 2
+    assert [one.status for one in mesh.tasks] == ["completed", "completed", "dead", "completed"]
+
+
+def test_the_items_of_a_def_handler_run_in_threads_and_suspend_together(app: App) -> None:
+    @app.workflow
+    def task() -> list[Any]:
+        ctx = current_task()
+
+        def process(item: str) -> str:
+            ctx.sleep("pause", DAY)
+            return ctx.step(Step("work", backoff=Backoff(0)), str.upper, item)
+
+        return ctx.each("items", ["a/b", "c%", "d"], process, key=str, concurrency=2)
+
+    mesh = Simulation()
+
+    assert mesh.finish(task) == ["A/B", "C%", "D"]
+    assert sorted(mesh.suspensions[0].sleeps) == ["items/a%2Fb/pause", "items/c%25/pause"]
+
+
+@pytest.mark.parametrize(
+    ("options", "problem"),
+    [
+        ({"key": len}, "two items have the key '1'"),
+        ({"key": list}, "key must return a string or an integer"),
+        ({"key": str, "concurrency": 0}, "concurrency must be"),
+    ],
+)
+def test_an_invalid_list_starts_no_item(app: App, options: Any, problem: str) -> None:
+    task = app.workflow(lambda: current_task().each("items", "ab", pytest.fail, **options))
+
+    with pytest.raises(NonRetryableError, match=problem):
+        FakeContext().run(task)
+
+
+def test_a_rollback_undoes_items_and_children_in_reverse(app: App, effects: list[Any]) -> None:
+    @app.task
+    def book() -> str:
+        return "booking"
+
+    async def undo(result: str) -> None:
+        effects.append(await current_task().astep("inner", str, result))
+
+    @app.workflow
+    async def trip() -> None:
+        ctx = current_task()
+        await ctx.aeach(
+            "legs", "ab", lambda one: ctx.astep(Step("pay", undo=undo), str, one), key=str
+        )
+        await book.with_options(undo=effects.append).ainvoke()
+        await ctx.astep(Step("confirm", undo="none"), fail, KeyError("sold out"))
+
+    with eager(app), pytest.raises(KeyError, match="sold out"):
+        trip.submit()
+
+    assert effects == ["booking", "b", "a"]
+
+
+def test_a_failed_final_step_stops_instead_of_rolling_back(app: App) -> None:
+    @app.workflow
+    def order() -> None:
+        current_task().step(Step("charge", undo=pytest.fail), int)
+        current_task().step(Step("ship", final=True), fail, OSError("down"))
+
+    with pytest.raises(TaskStoppedError, match="'ship' --not-done"):
+        FakeContext().run(order)

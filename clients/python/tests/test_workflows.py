@@ -13,7 +13,7 @@ from conftest import eventually
 from workflow_handlers import app
 
 from taskmesh import App, Backoff, Submission, TaskFailedError
-from taskmesh.steps.family import child_id
+from taskmesh.steps.names import child_id
 from taskmesh.testing import TemporaryMesh
 
 

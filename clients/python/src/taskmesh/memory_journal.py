@@ -18,7 +18,8 @@ class MemoryJournal:
         self.facts: dict[tuple[int, str], pb.Fact] = {}
         self.events: dict[str, pb.ReceivedEvent] = {}
         self.known_events = self._length = 0
-        self.is_rolling_back = False
+        #: The error that has started the active rollback.
+        self.cause: Exception | None = None
         self._uncertain: set[tuple[int, str]] = set()
 
     def add_event(self, name: str, value: str, at_ms: int) -> None:
@@ -55,7 +56,7 @@ class MemoryJournal:
         passed = (one for one in state.calls if one.status and not one.is_inserted)
         for call in {one.scope: one for one in passed if one.kind not in UNPLACED_KINDS}.values():
             call.is_position = True
-        if self.is_rolling_back:
+        if self.cause:
             self._plan(state)
         return state
 
@@ -75,7 +76,7 @@ class MemoryJournal:
         for id, call in list(self.calls.items()):
             is_failure = call.status == pb.CALL_STATUS_FAILED and not call.is_seen
             is_undone = self._undo_of(call).status == pb.CALL_STATUS_COMPLETED
-            if self.is_rolling_back and call.kind != pb.CALL_KIND_UNDO:
+            if self.cause and call.kind != pb.CALL_KIND_UNDO:
                 continue
             if is_undone and call.kind in EFFECT_KINDS:
                 generation = int(call.key_name.removeprefix(call.name).lstrip("~") or 1)

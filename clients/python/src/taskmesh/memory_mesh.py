@@ -73,7 +73,7 @@ class MemoryMesh(Connection):
 
         The status becomes FAILED if another attempt follows the error.
         """
-        journal, cause, wakes = self._journals[stored.id], None, 0
+        journal, wakes = self._journals[stored.id], 0
         #: A replay raises a copy of a step's error, which has no traceback.
         originals: dict[tuple[int, str], Exception] = {}
         for replays in itertools.count():
@@ -97,18 +97,16 @@ class MemoryMesh(Connection):
                 will_retry = current.will_retry(error) and error not in originals.values()
                 has_undos = any(one.reversal == pb.REVERSAL_UNDO for one in journal.effects())
                 is_stop = isinstance(error, TaskStoppedError)
-                if will_retry or is_stop or journal.is_rolling_back or not has_undos:
+                if will_retry or is_stop or journal.cause or not has_undos:
                     stored.status = task_pb2.TASK_STATUS_FAILED if will_retry else stored.status
                     raise error
-                cause, journal.is_rolling_back = error, True
-            elif suspension is not None and suspension.rolled_back:
-                journal.is_rolling_back = False
-                raise cause or RuntimeError("the task has finished its rollback")
+                journal.cause = error
+            elif suspension is not None and suspension.rolled_back and journal.cause:
+                error, journal.cause = journal.cause, None
+                raise error
             elif suspension is not REPLAY_NOW:
                 is_snooze = suspension is not None and not suspension.HasField("known_events")
-                if (missing := path - reached.keys()) and not (
-                    is_snooze or journal.is_rolling_back
-                ):
+                if (missing := path - reached.keys()) and not (is_snooze or journal.cause):
                     raise TaskStoppedError(
                         f"a replay has taken another path, without the call {quoted(min(missing)[1])}"
                         ": read the clock with ctx.now(), and move I/O and random values into steps"
@@ -126,7 +124,7 @@ class MemoryMesh(Connection):
         )
         assigned = TaskToRun(**{name: getattr(stored, name) for name in shared.split()})
         assigned.task_id, assigned.fence = stored.id, next(self._fences)
-        assigned.attempt = 1 if self._journals[stored.id].is_rolling_back else stored.attempts
+        assigned.attempt = 1 if self._journals[stored.id].cause else stored.attempts
         assigned.resumed = True
         start_run(task, assigned, current := current_task_of(assigned))
         engine = current._worker_engine
