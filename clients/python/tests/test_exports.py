@@ -1,7 +1,6 @@
 """The package's exports, and the names under which its classes are stored."""
 
 import inspect
-import json
 import subprocess
 import sys
 from typing import get_type_hints
@@ -11,7 +10,6 @@ import pytest
 from taskmesh import Handle, TaskInfo, TaskResult
 from taskmesh.steps.step_values import (
     error_json,
-    is_distinguishable_copy,
     step_json,
     step_result,
     stored_error,
@@ -32,15 +30,14 @@ def test_any_first_use_loads_the_package(program: str) -> None:
 
 
 def test_a_stored_class_name_may_lack_its_subpackage() -> None:
-    text = step_json("step", result := TaskResult("id", "gone"), object)
+    text = step_json(result := TaskResult("id", "gone"), object)
     text = text.replace("taskmesh.steps.", "taskmesh.")
     assert "$taskmesh.family:TaskResult" in text
-    assert step_result("step", text, object) == result
+    assert step_result(text, object) == result
 
-    text = error_json(UnusableResult("too large")).replace("taskmesh.worker.", "taskmesh.")
+    text = error_json(UnusableResult("too large"), True).replace("taskmesh.worker.", "taskmesh.")
     assert "taskmesh.attempt:UnusableResult" in text
-    assert type(copy := stored_error(text)) is UnusableResult
-    assert not is_distinguishable_copy(json.loads(text), copy)
+    assert type(stored_error(text)) is UnusableResult
 
 
 def test_derived_methods_keep_their_signatures() -> None:

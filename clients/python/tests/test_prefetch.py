@@ -14,7 +14,7 @@ from scripted_node import scripted_node
 
 from taskmesh import App
 from taskmesh.gen.external_worker_service_pb2 import TaskToRun
-from taskmesh.steps.step_log import StepLog
+from taskmesh.steps.journal import Journal
 from taskmesh.worker.attempt import Attempt
 from taskmesh.worker.lease import Lease
 from taskmesh.worker.prefetch import Permit
@@ -262,14 +262,13 @@ def test_a_resumed_coroutine_has_not_started_while_its_steps_are_read(obstacle, 
     async def job():
         calls.append("job")
 
-    async def load(log):
+    async def load(_):
         if obstacle == "recall":
             attempt.withdraw()
         elif obstacle == "abort":
             attempt.stop()
         else:
             attempt.start_limit = time.monotonic()
-        log.is_loaded = True
 
     async def run():
         loop, finished = asyncio.get_running_loop(), asyncio.Event()
@@ -277,7 +276,7 @@ def test_a_resumed_coroutine_has_not_started_while_its_steps_are_read(obstacle, 
         LoopRunner(loop).start(job, attempt)
         await finished.wait()
 
-    monkeypatch.setattr(StepLog, "load", load)
+    monkeypatch.setattr(Journal, "load", load)
     attempt = Attempt(TaskToRun(prefetched=True, resumed=True, data="{}"), lease, print, print)
     asyncio.run(run())
 

@@ -14,7 +14,7 @@ import pytest
 from pydantic import BaseModel, Field, HttpUrl
 from test_values import BIG, ID, Pair, Row, Size
 
-from taskmesh import App, InvalidDataError, NonRetryableError
+from taskmesh import App, InvalidDataError
 from taskmesh.errors import is_retryable
 from taskmesh.progress import progress_of
 from taskmesh.steps.step_values import step_json, step_result
@@ -74,7 +74,7 @@ def as_argument(value: Any, annotation: Any) -> Any:
 
 
 def as_step(value: Any, annotation: Any = Any) -> Any:
-    return step_result("s", step_json("s", value, annotation), annotation)
+    return step_result(step_json(value, annotation), annotation)
 
 
 @pytest.mark.parametrize("annotation", [Any, Card | Bank, dict[str, Any]])
@@ -96,8 +96,8 @@ def test_a_step_keeps_its_types(value: Any, annotation: Any) -> None:
 
 
 def test_an_annotated_step_is_stored_as_plain_json() -> None:
-    assert step_json("s", [Decimal(1)], list[Decimal]) == '["1"]'
-    assert step_json("s", defaultdict(int, a=1), dict[str, int]) == '{"a":1}'
+    assert step_json([Decimal(1)], list[Decimal]) == '["1"]'
+    assert step_json(defaultdict(int, a=1), dict[str, int]) == '{"a":1}'
 
 
 def test_a_step_that_cannot_be_restored_fails_on_the_first_run() -> None:
@@ -110,14 +110,14 @@ def test_a_step_that_cannot_be_restored_fails_on_the_first_run() -> None:
         (defaultdict(int), "a dict"),
         (Irregular(hidden="x"), "exclusion"),
     ]:
-        with pytest.raises(NonRetryableError, match=rf"result\.0.*{remedy}"):
-            step_json("s", [value], Any)
+        with pytest.raises(ValueError, match=rf"result\.0.*{remedy}"):
+            step_json([value], Any)
 
 
 @pytest.mark.parametrize("name", ["this:Missing", "argparse:Namespace"])
 def test_only_imported_value_classes_are_constructed(name: str) -> None:
-    with pytest.raises(NonRetryableError, match="cannot be restored"):
-        step_result("s", json.dumps({"$python": {f"${name}": {}}}), Any)
+    with pytest.raises(ValueError, match="cannot be restored"):
+        step_result(json.dumps({"$python": {f"${name}": {}}}), Any)
 
 
 @pytest.mark.parametrize(

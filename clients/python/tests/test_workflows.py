@@ -12,7 +12,7 @@ import workflow_handlers as tasks
 from conftest import eventually
 from workflow_handlers import app
 
-from taskmesh import App, Backoff, Submission, TaskFailedError
+from taskmesh import App, Backoff, RefusedError, Submission, TaskFailedError, Worker, current_task
 from taskmesh.steps.names import child_id
 from taskmesh.testing import TemporaryMesh
 
@@ -40,6 +40,78 @@ def test_every_wait_frees_the_slot_and_no_step_repeats(
     assert file.read_text().split() == ["snooze", "reserve", "ship"]
 
 
+@pytest.mark.parametrize(
+    ("task", "pool"),
+    [(tasks.two_steps, "thread"), (tasks.two_steps, "process"), (tasks.async_two_steps, "thread")],
+)
+def test_a_stopping_worker_hands_a_task_back_between_steps(
+    taskmesh_mesh: TemporaryMesh, task: Any, pool: str, tmp_path: Path
+) -> None:
+    with taskmesh_mesh.run(tasks.app, pool=pool) as worker:
+        handle = task.submit(tmp_path)
+        eventually("the first step runs", (tmp_path / "first").exists)
+        worker.stop()
+        eventually("the worker is stopping", lambda: worker._registration.draining)
+        (tmp_path / "continue").touch()
+        eventually("the task is no longer running", lambda: handle.info().status != "running")
+        assert not (tmp_path / "second").exists()
+        assert [step.name for step in handle.steps()] == ["first"]
+
+
+def test_a_step_whose_process_is_killed_is_finished_and_undone(
+    taskmesh_mesh: TemporaryMesh, file: Path
+) -> None:
+    with taskmesh_mesh.run(app, pool="process"):
+        handle = tasks.pay.submit(file)
+        eventually("the step runs", file.exists)
+        handle.cancel()
+        file.write_text("continue")
+        assert handle.wait(60).rollback.state == "finished"
+        step = next(iter(handle.steps()))
+    assert file.read_text() == "refund of payment"
+    assert (step.status, step.undo, len(step.idempotency_key)) == ("undone", "function", 36)
+
+
+def test_a_deadlock_names_invoke_and_frees_the_slot(
+    taskmesh_mesh: TemporaryMesh, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("CHECK", "DEADLOCK", "BACKLOG"):
+        monkeypatch.setattr(f"taskmesh.worker.deadlocks.{name}_SECONDS", 0.02)
+    own = App()
+    child = own.task(name="awaited")(lambda: 1)
+
+    def blocking() -> int:
+        return current_task().step("wait", lambda: child.submit().result())
+
+    async def coroutine() -> int:
+        return await (await child.asubmit()).aresult()
+
+    parents = [own.workflow(backoff=Backoff(0.05))(one) for one in (blocking, coroutine)]
+    with taskmesh_mesh.run(own, concurrency=1):
+        for handle in (one.submit() for one in parents):
+            assert handle.result(30) == 1
+            assert "use invoke" in handle.info().history[0].error
+
+
+def test_a_worker_on_the_applications_loop_runs_workflows(taskmesh_mesh: TemporaryMesh) -> None:
+    own = App(taskmesh_mesh.nodes, token="")
+
+    @own.workflow
+    async def embedded() -> int:
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(current_task().await_for_event("never"), 0.05)
+        return await current_task().astep("loop", lambda: id(asyncio.get_running_loop()))
+
+    async def main() -> None:
+        worker = Worker(own)
+        running = asyncio.create_task(worker.run())
+        assert await (await embedded.asubmit()).aresult(60) == id(asyncio.get_running_loop())
+        worker.stop()
+        await running
+
+    asyncio.run(main())
+
+
 def test_a_child_has_the_id_that_typescript_gives_it() -> None:
     id = child_id("01MAP091JF9HRV25KHJ2Y60QTE", "charge", 'step "é" #1')
     assert id == "01MAP091JF83VRYMZ79BK07011"
@@ -47,7 +119,7 @@ def test_a_child_has_the_id_that_typescript_gives_it() -> None:
 
 def test_random_children_do_not_replay_forever(taskmesh_mesh: TemporaryMesh) -> None:
     with taskmesh_mesh.run(app, concurrency=1):
-        assert "different children" in tasks.random_parent.submit().wait(60).error
+        assert "give each child a key" in tasks.random_parent.submit().wait(60).error
 
 
 @pytest.mark.parametrize(
@@ -121,9 +193,7 @@ class TestWithWorker:
         assert handle.result(60) == 1
         assert not file.exists()
 
-    @pytest.mark.parametrize(
-        "how", ["used twice", "inside step", "astep", "16 MiB", "duration must"]
-    )
+    @pytest.mark.parametrize("how", ["inside step", "astep", "16 MiB", "duration must"])
     def test_misuse_is_not_retried(self, how: str) -> None:
         task = tasks.misuse.submit(how).wait(60)
         assert (task.status, task.attempts) == ("dead", 1)
@@ -147,16 +217,21 @@ class TestWithWorker:
         assert {(c.concurrency_key, c.metadata["by"]) for c in children} == {("7", "flaky_parent")}
 
     def test_a_retry_can_add_a_child_before_a_passed_wait(self) -> None:
-        parent = tasks.changing_parent.submit(True)
-        parent.result(60)
+        parent = tasks.growing_parent.submit()
+        assert parent.result(60) == 5
         children = app.list(parent=parent.id, status="completed")
-        assert sorted(child.data["amount"] for child in children) == [1, 2, 2, 2, 3, 4]
+        assert sorted(child.data["amount"] for child in children) == [1, 2, 2, 2, 3]
 
-    def test_a_retry_matches_children_by_their_arguments(self) -> None:
-        parent = tasks.changing_parent.submit(False)
-        parent.result(60)
-        amounts = [child.data["amount"] for child in app.list(parent=parent.id)]
-        assert sorted(amounts) == [1, 2, 2, 2, 3, 4]
+    def test_an_operator_resolves_a_stopped_task(self) -> None:
+        handle = tasks.misuse.submit("16 MiB")
+        assert handle.wait(60).stopped
+        with pytest.raises(RefusedError, match="value requires done=True"):
+            handle.resolve(done=False, value=1)
+        asyncio.run(handle.aresolve("large", done=True, value="small"))
+        assert not handle.wait(60).stopped
+        assert [(one.name, one.status, one.value) for one in handle.steps()] == [
+            ("large", "completed", "small")
+        ]
 
     def test_a_race_keeps_its_only_winner(self) -> None:
         handle = tasks.race.submit()

@@ -12,7 +12,15 @@ from uuid import UUID, uuid4
 
 from conftest import eventually
 
-from taskmesh import App, CurrentTask, NonRetryableError, RetryAfterError, Submission, current_task
+from taskmesh import (
+    App,
+    CurrentTask,
+    NonRetryableError,
+    RetryAfterError,
+    Step,
+    Submission,
+    current_task,
+)
 
 app = App()
 #: Its JSON has 16 MiB.
@@ -127,10 +135,10 @@ def phases(file: Path) -> list[Any]:
     ctx = current_task()
     read.submit(file)
     first = ctx.wait_for_children()
-    app.submit_many(double.submission(1) for _ in first.results())
-    second = ctx.wait_for_children()
     if first.dead:
         raise NonRetryableError("a child died")
+    app.submit_many(double.submission(1) for _ in first.results())
+    second = ctx.wait_for_children()
     return [first.completed, second]
 
 
@@ -174,9 +182,7 @@ def largest_parent() -> list[int]:
 @app.task
 def misuse(how: str) -> None:
     ctx = current_task()
-    ctx.step("once", int)
     {
-        "used twice": lambda: ctx.step("once", int),
         "inside step": lambda: ctx.step("outer", ctx.sleep, "inner", 1),
         "astep": lambda: ctx.step("async", asyncio.sleep, 0),
         "16 MiB": lambda: ctx.step("large", lambda: "x" * 2**24),
@@ -185,14 +191,14 @@ def misuse(how: str) -> None:
 
 
 @app.task
-def changing_parent(waits: bool) -> None:
+def growing_parent() -> int:
     ctx = current_task()
-    for amount in [1, 2, 2] if ctx.attempt == 1 else [3, 2, 4, 2, 2, 1]:
+    for amount in [1, 2, 2] if ctx.attempt == 1 else [2, 1, 2, 3, 2]:
         double.submit(amount)
-    if waits:
-        ctx.wait_for_children()
+    total = ctx.wait_for_children().total
     if ctx.attempt == 1:
         raise RetryAfterError(0.001)
+    return total
 
 
 @app.task
@@ -255,3 +261,15 @@ def two_steps(folder: Path) -> None:
 async def async_two_steps(folder: Path) -> None:
     await current_task().astep("first", asyncio.to_thread, first_step, folder)
     await current_task().astep("second", (folder / "second").touch)
+
+
+def charge(file: Path) -> str:
+    file.touch()
+    eventually("the test lets the step finish", file.read_text)
+    return "payment"
+
+
+@app.workflow
+def pay(file: Path) -> None:
+    step = Step("charge", undo=lambda payment: file.write_text(f"refund of {payment}"))
+    current_task().step(step, charge, file)

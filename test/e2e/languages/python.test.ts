@@ -24,7 +24,7 @@ test("submits and runs tasks despite failures", { timeout: RUN_TIMEOUT_MS }, asy
 
 test("works with its oldest dependencies", { timeout: RUN_TIMEOUT_MS }, async (context) => {
   python.skipIfMissing(context);
-  const names = ["dependencies", "protocol", "released_tasks"];
+  const names = ["dependencies", "protocol", "steps"];
   await python.testWithOverlay(
     "requirements-oldest.txt",
     names.map((name) => `tests/test_${name}.py`),
@@ -35,7 +35,7 @@ test("replays handlers on the newest Python", { timeout: RUN_TIMEOUT_MS }, async
   python.skipIfMissing(context);
   const interpreter = process.env["TASKMESH_TEST_NEWEST_PYTHON"] ?? "";
   context.skip(interpreter === "", "TASKMESH_TEST_NEWEST_PYTHON is missing");
-  const names = ["generated_handlers", "races", "workflow_simulated"];
+  const names = ["asyncio", "generated_programs", "workflow_rules"];
   await python.testWithInterpreter(
     interpreter,
     names.map((name) => `tests/test_${name}.py`),

@@ -24,8 +24,8 @@ from .errors import (
     UnavailableError,
 )
 from .listing import Listing
-from .steps.child_waits import Children, TaskResult
 from .steps.current_task import CurrentTask, current_task
+from .steps.family import Children, TaskResult
 from .steps.loop import new_event_loop
 from .steps.step_options import Step
 from .task_info import (

@@ -188,7 +188,7 @@ class Call:
         )
 
     def declare(self, reversal: pb.Reversal) -> None:
-        """Rule 5. An operator's verdict stands in for a declaration."""
+        """Rule 5. Outside a test, a step that declares nothing only stops a rollback."""
         self.reversal, record = reversal, self.record
         if self.scope.is_nested:
             if reversal in (pb.REVERSAL_UNDO, pb.REVERSAL_FINAL):
@@ -201,7 +201,7 @@ class Call:
                 'undo=function, undo="none" or final=True'
             )
         self.replay.has_undos |= reversal == pb.REVERSAL_UNDO
-        if self.is_listed and reversal != record.reversal and (reversal or not record.is_resolved):
+        if self.is_listed and reversal != record.reversal:
             self.write(pb.FACT_TYPE_DECLARED)
 
     def check_position(self) -> None:

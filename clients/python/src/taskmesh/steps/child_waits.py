@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Coroutine
-from dataclasses import asdict, dataclass
 from functools import partial
 from itertools import count
-from typing import Any, Literal, TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from ..errors import ChildFailedError, NonRetryableError, TaskmeshError, require_readable
 from ..gen import task_family_pb2 as family_pb
@@ -17,7 +16,7 @@ from ..listing import Listing, Page
 from ..task_info import ChildCounts, ErrorCause, Status, status_of
 from ..transport.connection import Connection
 from .calls import Replay
-from .family import Child, Family
+from .family import Child, Children, Family, TaskResult
 from .mode import Mode, block_on
 from .names import numbered, quoted, shortened
 from .request import Request
@@ -30,35 +29,6 @@ T = TypeVar("T")
 ResultTypes = Callable[[str], Any]
 #: A suspension names no more children. The others are noticed at a later wake.
 MAX_AWAITED_CHILDREN = 900
-
-
-@dataclass(frozen=True)
-class TaskResult:
-    """The outcome of a child or a dependency."""
-
-    id: str
-    #: `gone` means that the task was removed.
-    status: Status | Literal["gone"]
-    type: str = ""
-    #: Restored from the return annotation if this app declares the task.
-    result: Any = None
-    error: str | None = None
-    #: As in `TaskInfo`.
-    error_code: str | None = None
-    error_causes: tuple[ErrorCause, ...] = ()
-
-
-class Children(ChildCounts):
-    """The children that a task had submitted when it waited for them."""
-
-    def __init__(self, counts: ChildCounts, results: Listing[TaskResult]) -> None:
-        super().__init__(**asdict(counts))
-        # Not a field, so that a handler can return the counts as its result.
-        self._results = results
-
-    def results(self) -> Listing[TaskResult]:
-        """In submission order, fetched on demand. Supports `for` and `async for`."""
-        return self._results
 
 
 class ChildWait(Wait):
@@ -119,12 +89,14 @@ class Invocation(ChildWait):
 
     def start(self) -> None:
         request = self._child.request
+        is_shared = self.record.child_id == self._family.known_id(request.id)
         request.id = self.record.child_id or request.id
-        is_open = self.record.status == pb.CALL_STATUS_OPEN
-        if not is_open:
+        known_id = request.id if is_shared else self._family.known_id(request.id)
+        request.id = known_id or request.id
+        if self.record.status != pb.CALL_STATUS_OPEN or self.record.child_id != request.id:
             self.record.ClearField("ready")
             self.write(pb.FACT_TYPE_STARTED, child_id=request.id)
-        if self._family.is_known(request.id) or self.record.HasField("ready"):
+        if known_id:
             self.wait()
         else:
             self.replay.running.add(self)

@@ -27,9 +27,10 @@ from ..times import AWARE_DATETIME, Duration, epoch_ms
 from ..transport.connection import Connection
 from ..transport.writer import current_writer
 from ..values import Match, MismatchError, restore
-from .child_waits import Children, ChildrenWait, Results, TaskResult
+from .child_waits import ChildrenWait, Results
 from .each import Each, items_by_key
 from .engine import Engine
+from .family import Children, TaskResult
 from .mode import Mode, block_on
 from .names import arguments_digest, require_name
 from .scope import Scope, current_scope, is_step_aborted, setting

@@ -6,12 +6,14 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import Future
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import asdict, dataclass
+from typing import Any, Literal
 
 from ..errors import RefusedError, TaskmeshError
 from ..gen import workflow_pb2 as pb
 from ..gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
+from ..listing import Listing
+from ..task_info import ChildCounts, ErrorCause, Status
 from ..transport.connection import Connection
 from ..values import json_of
 from .calls import Replay
@@ -19,6 +21,35 @@ from .mode import Mode
 from .names import child_id, data_digest, digest, quoted, resolve_command, shortened
 from .request import Postponed, Request
 from .scope import Scope
+
+
+@dataclass(frozen=True)
+class TaskResult:
+    """The outcome of a child or a dependency."""
+
+    id: str
+    #: `gone` means that the task was removed.
+    status: Status | Literal["gone"]
+    type: str = ""
+    #: Restored from the return annotation if this app declares the task.
+    result: Any = None
+    error: str | None = None
+    #: As in `TaskInfo`.
+    error_code: str | None = None
+    error_causes: tuple[ErrorCause, ...] = ()
+
+
+class Children(ChildCounts):
+    """The children that a task had submitted when it waited for them."""
+
+    def __init__(self, counts: ChildCounts, results: Listing[TaskResult]) -> None:
+        super().__init__(**asdict(counts))
+        # Not a field, so that a handler can return the counts as its result.
+        self._results = results
+
+    def results(self) -> Listing[TaskResult]:
+        """In submission order, fetched on demand. Supports `for` and `async for`."""
+        return self._results
 
 
 @dataclass(eq=False)
@@ -139,8 +170,9 @@ class Family:
         self._journal.has_progressed |= response.created
         return response
 
-    def is_known(self, id: str) -> bool:
-        return id in self._known
+    def known_id(self, id: str) -> str | None:
+        """The task that an earlier run has got for this ID, if any."""
+        return self._known[id].id if id in self._known else None
 
     async def _admit(self, children: Sequence[Child], is_next: bool) -> Postponed | None:
         if self._journal.state.has_children:
@@ -180,7 +212,8 @@ class Family:
         candidates = self._by_data.get((request.type, child.digest), ())
         child.known = self._known.get(request.id) or next(filter(is_same, candidates), None)
         if known := child.known:
-            request.id, self._claims[known.id] = known.id, scope
+            request.id = known.id if known.type else request.id
+            self._claims[known.id] = scope
             self._required[known.type, known.origin.scope].discard(known.id)
 
     def _would_replace(self, child: Child) -> bool:
@@ -206,6 +239,8 @@ class Family:
             except TaskmeshError as error:
                 self._journal.give_up(error)
             request.cursor, has_more = page.next_cursor, bool(page.next_cursor)
+            # A task that has matched a unique key stands in for the requested child.
+            self._known |= {id: pb.KnownChild(id=other) for id, other in page.shared.ids.items()}
             for known in page.children:
                 self._known[known.id] = known
                 if not known.origin.is_keyed:
