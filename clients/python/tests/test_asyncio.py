@@ -341,3 +341,27 @@ def test_a_step_with_an_undo_that_lost_a_race_is_still_undone(app: App) -> None:
 
     assert mesh.finish(task).rolled_back
     assert refunds == ["payment"]
+
+
+def test_on_another_loop_a_timeout_around_a_step_stops_a_plain_task(app: App) -> None:
+    @app.task
+    async def task() -> None:
+        with pytest.raises(TimeoutError):
+            await with_timeout(current_task().astep("slow", asyncio.Event().wait), 0.05)
+        await current_task().astep("fallback", pytest.fail)
+
+    mesh = Simulation()
+    mesh.run_loop = asyncio.run
+    with pytest.raises(TaskStoppedError, match=r"was cancelled.*@app\.workflow"):
+        mesh.once(task)
+
+
+def test_a_list_that_is_cancelled_before_its_items_start_does_not_keep_the_slot(app: App) -> None:
+    @app.workflow
+    async def task() -> None:
+        items = asyncio.create_task(current_task().aeach("items", "ab", pytest.fail, key=str))
+        await asyncio.sleep(0)
+        items.cancel()
+        await current_task().await_for_event("go")
+
+    assert list(Simulation().once(task).events) == ["go"]

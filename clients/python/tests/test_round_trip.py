@@ -116,7 +116,7 @@ def test_a_step_that_cannot_be_restored_fails_on_the_first_run() -> None:
 
 @pytest.mark.parametrize("name", ["this:Missing", "argparse:Namespace"])
 def test_only_imported_value_classes_are_constructed(name: str) -> None:
-    with pytest.raises(ValueError, match="cannot be restored"):
+    with pytest.raises(ValueError, match=r"cannot be found|not a valid"):
         step_result(json.dumps({"$python": {f"${name}": {}}}), Any)
 
 

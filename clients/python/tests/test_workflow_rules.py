@@ -330,6 +330,11 @@ async def blocking_wait(ctx: Any) -> None:
     ctx.sleep("day", DAY)
 
 
+async def shared_name(ctx: Any) -> None:
+    await ctx.astep("outer", ctx.astep, "inner", int)
+    await ctx.astep("outer/inner", int)
+
+
 async def unstorable(ctx: Any) -> None:
     try:
         await ctx.astep("charge", object)
@@ -351,6 +356,7 @@ async def unstorable(ctx: Any) -> None:
         (clock_child, "give each child a key"),
         (shorter_replay, 'another path, without the call "send"'),
         (blocking_wait, "the prefix `a`"),
+        (shared_name, "two scopes have a call"),
         (unstorable, "cannot be stored"),
     ],
 )
@@ -478,3 +484,41 @@ def test_a_failed_final_step_stops_instead_of_rolling_back(app: App) -> None:
 
     with pytest.raises(TaskStoppedError, match="'ship' --not-done"):
         FakeContext().run(order)
+
+
+def test_a_step_that_is_added_before_every_undo_does_not_block_a_rollback(
+    app: App, effects: list[Any]
+) -> None:
+    is_deployed = []
+
+    @app.workflow
+    def order() -> None:
+        ctx = current_task()
+        is_deployed and ctx.step("greet", int)
+        ctx.step(Step("charge", undo=effects.append), str, "payment")
+        ctx.wait_for_event("approval")
+
+    mesh = Simulation()
+    mesh.once(order)
+    is_deployed.append(True)
+    mesh.once(order)
+    mesh.cancel()
+
+    assert mesh.finish(order).rolled_back
+    assert mesh.journal.calls[pb.CALL_KIND_STEP, "greet"].reversal == pb.REVERSAL_NONE
+    assert effects == ["payment"]
+
+
+def test_middleware_sees_a_stop_and_can_submit_a_task(app: App) -> None:
+    @app.worker_middleware
+    def report(task: Any) -> Any:
+        try:
+            yield
+        except Exception as error:
+            app.submit("alert", [type(error).__name__, task.will_retry(error)])
+
+    ctx = FakeContext()
+    with pytest.raises(TaskStoppedError):
+        ctx.run(app.workflow(lambda: current_task().step("charge", object)))
+
+    assert [one.data for one in ctx.submitted] == [["TaskStoppedError", False]]

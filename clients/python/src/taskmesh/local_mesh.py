@@ -79,18 +79,13 @@ class LocalMesh(MemoryMesh):
             block_on(self._run(ids, Mode.BLOCKING))
 
     async def aafter_submitting(self, ids: Iterable[str]) -> None:
-        """A workflow would see this as I/O, so its tasks run once it waits or finishes."""
-        engine = parent_engine(self)
-        if self._is_eager and not (engine and engine.run.loop and engine.needs_own_loop):
-            await self._run(ids, Mode.ASYNC)
+        if self._is_eager:
+            work, engine = self._run(ids, Mode.ASYNC), parent_engine(self)
+            await (engine.in_order(work) if engine else work)
 
-    async def run_awaited(self, id: str, is_async: bool, is_invoked: bool = False) -> None:
-        mode = Mode.ASYNC if is_async else Mode.BLOCKING
-        if is_invoked:
-            with setting(_deaths, []):
-                await self._run([id], mode)
-        elif self._is_eager:
-            await self._run([id], mode)
+    async def run_invoked(self, id: str, is_async: bool) -> None:
+        with setting(_deaths, []):
+            await self._run([id], Mode.ASYNC if is_async else Mode.BLOCKING)
 
     async def submit(self, task: SubmitTaskRequest) -> SubmitTaskResponse:
         task.id = task.id or new_id()

@@ -56,11 +56,15 @@ class MemoryMesh(Connection):
 
     def _store(self, request: SubmitTaskRequest) -> task_pb2.Task:
         given = {field.name: value for field, value in request.ListFields()}
-        stored = self._tasks[request.id] = task_pb2.Task(
-            queue="default", priority=DEFAULT_PRIORITY, max_attempts=DEFAULT_MAX_ATTEMPTS
-        )
-        shared = given.keys() & task_pb2.Task.DESCRIPTOR.fields_by_name
-        stored.MergeFrom(task_pb2.Task(**{name: given[name] for name in shared}))
+        fields: dict[str, Any] = {
+            "queue": "default",
+            "priority": DEFAULT_PRIORITY,
+            "max_attempts": DEFAULT_MAX_ATTEMPTS,
+            **{
+                name: given[name] for name in given.keys() & task_pb2.Task.DESCRIPTOR.fields_by_name
+            },
+        }
+        stored = self._tasks[request.id] = task_pb2.Task(**fields)
         stored.status, stored.created_at_ms = task_pb2.TASK_STATUS_PENDING, now_ms()
         if request.parent:
             known = pb.KnownChild(id=request.id, type=request.type, origin=request.origin)

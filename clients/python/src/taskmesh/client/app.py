@@ -520,7 +520,7 @@ class App(Client):
         submission.options.pop("key", None)
         with self._outgoing(submission) as outgoing:
             handle = await dispatch(self.connection, [], outgoing.send, mode)
-        await self.connection.run_awaited(handle.id, mode is Mode.ASYNC, is_invoked=True)
+        await self.connection.run_invoked(handle.id, mode is Mode.ASYNC)
         return local_result(handle)
 
     def _groups(self, tasks: Iterable[Submission], atomic: bool) -> Iterator[Group]:

@@ -302,7 +302,6 @@ class Handle(Generic[R]):
         return await self._wait(timeout, Mode.ASYNC)
 
     async def _wait(self, timeout: Duration | None, mode: Mode) -> task_pb2.Task:
-        await self._connection.run_awaited(self.id, mode is Mode.ASYNC)
         work, background = self._wait_with_timeout(timeout), self._connection.background
         if (engine := parent_engine(self._connection)) and engine.is_workflow:
             return cast(task_pb2.Task, await engine.wait_for_handle(self.id, work, mode))

@@ -122,7 +122,7 @@ async def dispatch(
     mode: Mode,
 ) -> T:
     """Runs `send` in the background loop. In a handler, it has the same turn in every run."""
-    if engine := parent_engine(connection):
+    if (engine := parent_engine(connection)) and not engine.run.is_late_submitter():
         children = [task.child for task in tasks if task.child]
         if children or engine.parts_if_used:
             return cast(T, await engine.parts.family.submit(connection, children, send, mode))

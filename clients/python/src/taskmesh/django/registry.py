@@ -179,7 +179,7 @@ class DjangoApp(App):
     async def _in_order(self, work: Coroutine[Any, Any, T]) -> T:
         """A workflow must not see the SDK's own thread switch as I/O outside a step."""
         engine = parent_engine(self.connection)
-        return cast(T, await (engine.in_order(work) if engine and engine.run.loop else work))
+        return cast(T, await (engine.in_order(work) if engine else work))
 
     def _prepare_atomic(self, tasks: Iterable[Submission]) -> builtins.list[Submission]:
         """Deferred submissions and the outbox send each task separately."""

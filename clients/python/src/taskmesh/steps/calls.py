@@ -6,6 +6,7 @@ between turns. Any other call is direct: it starts immediately, and returns once
 
 from __future__ import annotations
 
+import asyncio
 import heapq
 import itertools
 import time
@@ -56,6 +57,7 @@ class Replay:
         self.overdue: list[Callable[[], bool]] = []
         self.positions = {one.scope: one for one in journal.calls.values() if one.is_position}
         self.has_undos = any(one.reversal == pb.REVERSAL_UNDO for one in journal.calls.values())
+        self.has_reached_undo = False
         self.turn = self.new_outcomes = 0
         #: Lets the scheduler look at the calls again.
         self.on_change: Callable[[], object] = bool
@@ -65,6 +67,10 @@ class Replay:
         scope = self.run.caller_scope()
         self.run.check(scope)
         scope.is_marked |= not is_in_order(scope)
+        if scope.has_unrecorded_race:
+            self.journal.stop(
+                f"a step was cancelled in an event loop that is not the worker's: {NEEDS_WORKFLOW}, as `async def`, then deploy and retry the task"
+            )
         if is_effect:
             unseen, scope.unseen = scope.unseen, []
             for call in unseen if not self.journal.is_rolling_back else ():
@@ -104,8 +110,11 @@ class Call:
     reversal = pb.REVERSAL_UNSPECIFIED
     #: Whether its outcome depends on the mesh, and not only on the clock.
     needs_refresh = False
+    #: Whether a rollback may start it.
+    is_harmless = False
     #: Whether a direct caller must call `execute` when it wakes.
     is_due = False
+    _follows_undo = True
 
     def __init__(self, replay: Replay, scope: Scope, name: str, mode: Mode) -> None:
         self.replay, self.run, self.journal = replay, replay.run, replay.journal
@@ -127,6 +136,7 @@ class Call:
         self._wake_at_ms: int | None = None
         self._due: float | None = None
         if self.kind != pb.CALL_KIND_SUBMIT:
+            self._check_scope(replay.reached.get((self.kind, name)))
             replay.reached[self.kind, name] = self
 
     @property
@@ -161,6 +171,15 @@ class Call:
 
     # The rules that apply when the handler makes a call.
 
+    def _check_scope(self, earlier: Call | None) -> None:
+        """A name with a "/" can match one in another scope. Only a step's next try may repeat it."""
+        scope, record = self.scope, self.record
+        is_next_try = earlier and earlier.scope.is_nested and earlier.scope.prefix == scope.prefix
+        # The records of earlier releases have no exact scope.
+        is_exact = self.run.is_strict and self.is_listed and not record.is_inserted
+        if (earlier and not is_next_try) or (is_exact and record.scope != scope.prefix):
+            self.journal.stop(f"two scopes have a call named {quoted(self.name)}: rename one")
+
     def check_order(self, is_repeat: bool) -> None:
         """Rule 3: a replay must give each name to the same call, and each race the same winner."""
         scope = self.scope
@@ -189,26 +208,36 @@ class Call:
 
     def declare(self, reversal: pb.Reversal) -> None:
         """Rule 5. Outside a test, a step that declares nothing only stops a rollback."""
-        self.reversal, record = reversal, self.record
+        self.reversal, self._follows_undo = reversal, self.replay.has_reached_undo
         if self.scope.is_nested:
             if reversal in (pb.REVERSAL_UNDO, pb.REVERSAL_FINAL):
                 raise NonRetryableError(
                     f"step {self.name!r} is inside another, so it cannot have an undo or be final"
                 )
-        elif not reversal and self.run.is_strict and self.replay.has_undos and not self.is_listed:
+        elif not reversal and self.run.is_strict and self._follows_undo and not self.is_listed:
             self.journal.stop(
                 f"step {quoted(self.name)} follows a step with an undo, so it must declare "
                 'undo=function, undo="none" or final=True'
             )
-        self.replay.has_undos |= reversal == pb.REVERSAL_UNDO
-        if self.is_listed and reversal != record.reversal:
+        if reversal == pb.REVERSAL_UNDO:
+            self.replay.has_undos = self.replay.has_reached_undo = True
+        if self.record.is_inserted:
+            self._insert()
+        if self.is_listed and self.reversal != self.record.reversal:
             self.write(pb.FACT_TYPE_DECLARED)
+
+    def _insert(self) -> None:
+        """A call that precedes every undo in the code must not block a rollback by running late."""
+        self.record.is_inserted = True
+        if not (self.reversal or self._follows_undo):
+            self.reversal = pb.REVERSAL_NONE
 
     def check_position(self) -> None:
         """Rule 8: a rollback cannot place an effect that a deploy has put in the task's past."""
         if self.is_listed or self.scope.is_nested or not self.replay.is_before_position(self.scope):
             return
-        self.record.is_inserted = self.scope.has_inserted = True
+        self._insert()
+        self.scope.has_inserted = True
         if self.run.is_strict:
             self.stop(
                 f"a replay has taken another path, and made the new call {quoted(self.name)}: read "
@@ -230,6 +259,8 @@ class Call:
             with self.run.lock:
                 self.run.check(self.scope)
                 self.open()
+            if self.mode is Mode.ASYNC and not self.is_ordered:
+                await asyncio.sleep(0)  # Parallel calls overlap, however fast this one is.
             while not self.is_delivered:
                 await self.signal.wait()
                 self.run.check(self.scope)
@@ -262,14 +293,10 @@ class Call:
 
     def admit(self) -> None:
         """A rollback holds a call, unless a deploy has put it before one that must be reached."""
-        is_harmless = self.kind in (pb.CALL_KIND_STEP, pb.CALL_KIND_NOW) and self.reversal in (
-            pb.REVERSAL_UNSPECIFIED,
-            pb.REVERSAL_NONE,
-        )
         if self.journal.is_rolling_back and not self.scope.is_nested:
             is_new = not self.is_listed and self.replay.is_before_position(self.scope)
             is_inserted = is_new or self.record.is_inserted
-            if not (is_harmless and is_inserted and self.replay.is_rollback_unreached()):
+            if not (self.is_harmless and is_inserted and self.replay.is_rollback_unreached()):
                 self.hold()
                 return
         if self.is_ordered and self._may_precede_position():

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Coroutine
+from contextvars import copy_context
 from functools import partial
 from itertools import count
 from typing import Any, TypeVar, cast
 
-from ..errors import ChildFailedError, NonRetryableError, TaskmeshError, require_readable
+from ..errors import ChildFailedError, NonRetryableError, require_readable
 from ..gen import task_family_pb2 as family_pb
 from ..gen import workflow_pb2 as pb
 from ..gen.steps_pb2 import Suspension
@@ -20,6 +21,7 @@ from .family import Child, Children, Family, TaskResult
 from .mode import Mode, block_on
 from .names import numbered, quoted, shortened
 from .request import Request
+from .scope import current_scope
 from .step_options import Step, reversal_of
 from .step_values import error_json, stored_error, stored_value
 from .waits import Wait, outer_scope
@@ -72,7 +74,7 @@ class Invocation(ChildWait):
             )
 
     async def invoke(self, connection: Connection) -> Any:
-        self._connection = connection
+        self._connection, self._context = connection, copy_context()
         if (await self.outcome()).status == pb.CALL_STATUS_COMPLETED:
             return self.result()
         value = json.loads(self.record.value)
@@ -89,9 +91,9 @@ class Invocation(ChildWait):
 
     def start(self) -> None:
         request = self._child.request
-        is_shared = self.record.child_id == self._family.known_id(request.id)
+        is_first = self.record.child_id == self._family.known_id(request.id)
         request.id = self.record.child_id or request.id
-        known_id = request.id if is_shared else self._family.known_id(request.id)
+        known_id = request.id if is_first else self._family.known_id(request.id)
         request.id = known_id or request.id
         if self.record.status != pb.CALL_STATUS_OPEN or self.record.child_id != request.id:
             self.record.ClearField("ready")
@@ -100,7 +102,8 @@ class Invocation(ChildWait):
             self.wait()
         else:
             self.replay.running.add(self)
-            self._connection.background.start(self._submit())
+            self._context.run(current_scope.set, None)
+            self._context.run(self._connection.background.start, self._submit())
 
     async def _submit(self) -> None:
         request, connection = self._child.request, self._connection
@@ -108,7 +111,7 @@ class Invocation(ChildWait):
         try:
             await self.journal.flush(Mode.ASYNC)
             response = await self.run.retrying(partial(connection.write, create, is_child=True))
-        except TaskmeshError as error:
+        except Exception as error:
             with self.run.lock:
                 self.write(pb.FACT_TYPE_FAILED, error_json(error, True), is_definite=True)
                 self.finish()

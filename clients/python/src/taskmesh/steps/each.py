@@ -62,7 +62,8 @@ class Each(Call):
         self._function, self._count, self._items = function, len(items), enumerate(items.items())
         with self.run.lock:
             self.scope.open_calls[self] = None
-            lanes = [self._lane(self._take()) for _ in range(min(concurrency, len(items)))]
+            firsts = [self._take() for _ in range(min(concurrency, len(items)))]
+        lanes = list(map(self._lane, firsts))
         try:
             if self.mode is Mode.ASYNC:
                 # Plain tasks, because they belong to the scopes of their items.
@@ -75,6 +76,9 @@ class Each(Call):
             with self.run.lock:
                 self.scope.open_calls.pop(self, None)
                 self._items = enumerate(())
+                for _, _, scope in filter(None, firsts):
+                    if scope.owner is None:  # Its lane was cancelled before it started.
+                        self._scheduler.release(scope)
         self.run.check(self.scope)
         begin_turn(self.scope)
         if self._errors:

@@ -65,6 +65,7 @@ class Engine:
         #: The IDs of the tasks whose handles a workflow waits for, by the future of each wait.
         self.handle_waits: dict[Future[Any], str] = {}
         self._is_in_handler = False
+        self._cancelled_owner: asyncio.Task[Any] | None = None
         run.on_close = self._on_close
 
     @property
@@ -112,8 +113,9 @@ class Engine:
 
     async def in_order(self, work: Coroutine[Any, Any, Any]) -> Any:
         """Awaits the SDK's own I/O in the task's loop, without disturbing the order of calls."""
-        loop = self.run.home_loop or asyncio.get_running_loop()
-        return await Request.send(self.parts.replay, lambda _: work, Mode.ASYNC, loop)
+        if self.run.loop is None or self.run.home_loop is None or self.run.has_finished:
+            return await work
+        return await Request.send(self.parts.replay, lambda _: work, Mode.ASYNC, self.run.home_loop)
 
     async def wait_for_handle(self, id: str, work: Coroutine[Any, Any, Any], mode: Mode) -> Any:
         """Keeps the slot, and lets the worker look for a deadlock."""
@@ -155,14 +157,17 @@ class Engine:
             if self.parts_if_used or self.journal.is_rolling_back:
                 with suppress(Interrupted):
                     await self._finish(self.parts.replay, error, mode)
+            if self.journal.sequence:
                 with suppress(Interrupted):
                     await self.journal.flush(mode)
         finally:
+            run.has_finished = True
             self._abort_steps(lambda _: True)
         if run.suspension is not None:
             raise Interrupted("the task is suspended")
         if error := run.error or error:
             raise error
+        run.has_completed = True
         return result
 
     async def _call_handler(
@@ -196,6 +201,8 @@ class Engine:
             return None, error
         finally:
             self._is_in_handler = False
+            if self._cancelled_owner:
+                self._cancelled_owner.uncancel()
             begin_turn(outer_turn if mode is Mode.BLOCKING else None)
             if self.parts_if_used:
                 run.close()
@@ -216,6 +223,7 @@ class Engine:
     def _interrupt(self, owner: asyncio.Task[Any] | None) -> None:
         """The cancellation comes first, so that `asyncio.wait` cannot return to the handler."""
         if owner is not None and self._is_in_handler and not owner.cancelling():
+            self._cancelled_owner = owner
             owner.cancel()
         self._wake_calls()
 

@@ -80,7 +80,7 @@ class Family:
         self._replay, self._run, self._journal = replay, replay.run, replay.journal
         #: A read at this log index sees every child submitted so far.
         self.index = self._run.assigned.fence
-        self.has_created = False
+        self.has_created, self._has_known = False, self._journal.state.has_children
         #: An order-independent digest of the children that were submitted outside steps.
         self._ids: set[str] = set()
         self._ids_sum = 0
@@ -101,7 +101,8 @@ class Family:
         """Makes the submission a child, with an ID that is the same in every run."""
         parent, content = self._run.assigned, data_digest(request.data)
         with self._run.lock:
-            scope = self._replay.enter()
+            is_late = self._run.is_late_submitter()
+            scope = self._run.scope if is_late else self._replay.enter()
             if key is not None:
                 identity = f"key {key}"
             elif request.idempotency_key:
@@ -120,7 +121,7 @@ class Family:
             if not scope.is_nested and request.id not in self._ids:
                 self._ids.add(request.id)
                 self._ids_sum += int(digest(request.id), 16)
-            self._unmatched.append(child := Child(request, scope))
+            self._unmatched.append(child := Child(request, scope, is_admitted=is_late))
             return child
 
     async def submit(
@@ -175,7 +176,7 @@ class Family:
         return self._known[id].id if id in self._known else None
 
     async def _admit(self, children: Sequence[Child], is_next: bool) -> Postponed | None:
-        if self._journal.state.has_children:
+        if self._has_known:
             with self._run.lock:
                 self._loading = self._loading or self._run.connection.background.start(self._load())
             await asyncio.shield(asyncio.wrap_future(self._loading))

@@ -98,7 +98,7 @@ class Journal:
     def after(self, callback: Callable[[], object]) -> None:
         """Calls it once all facts so far are durable, or the run has halted."""
         with self._run.lock:
-            if self.is_durable or self._run.is_halted:
+            if self.is_durable:
                 callback()
             else:
                 self._waiters.append((self.sequence, callback))

@@ -37,7 +37,7 @@ class WorkerLoop(DefaultLoop):
             return self.call_soon_threadsafe(callback, *args, context=context)
         scope = _scope_of(context)
         if scope is not None and scope.on_activity is not None:
-            scope.on_activity()
+            scope.on_activity(self.turn is not None)
         turn = scope if scope is self.turn else None
         return super().call_soon(self.run_in_turn, turn, callback, args, context=context)
 
@@ -88,7 +88,8 @@ class Timer:
         if self._scope.on_activity is None:
             self.fire()
         else:
-            self._scope.on_activity()
+            self._scope.timers[self] = self  # The loop no longer keeps it alive.
+            self._scope.on_activity(False)
 
     def fire(self, is_recorded: bool = False) -> None:
         """A sleep is not a race, so it keeps the order even without a record."""

@@ -53,6 +53,8 @@ class Run:
         self.is_closed = False
         #: Whether nothing more can be recorded, so that running steps are interrupted too.
         self.is_halted = False
+        #: Set once the handler and its steps have finished.
+        self.has_finished = self.has_completed = False
         #: Whether the mesh has rejected the attempt's fence.
         self.is_superseded = False
         #: Set by the test harness: the number of new outcomes after which it replays the handler.
@@ -69,6 +71,13 @@ class Run:
         """A thread without the handler's context belongs to the top scope."""
         scope = current_scope.get()
         return scope if scope is not None and scope.run is self else self.scope
+
+    def is_late_submitter(self) -> bool:
+        """Middleware can submit after the handler, and so can what a completed one has left running."""
+        scope = current_scope.get()
+        return self.has_completed or (
+            self.has_finished and (scope is None or scope.run is not self)
+        )
 
     def is_interrupted(self, scope: Scope) -> bool:
         if self.is_halted or self.is_cancelled():

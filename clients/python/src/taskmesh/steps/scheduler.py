@@ -23,11 +23,11 @@ from .scope import Scope
 from .step import SHORT_BACKOFF_MS
 from .waits import TimerCall
 
-REFRESH_SECONDS = 1.0
+REFRESH_SECONDS, MAX_ALARM_SECONDS = 1.0, 0.25
 #: How long a suspension waits for a branch that may be doing I/O, and how long it does in a test.
 LINGER_SECONDS, STRICT_LINGER_SECONDS = 5.0, 0.25
-#: A branch that spins on `asyncio.sleep(0)` would never end its turn.
-MAX_TURN_ITERATIONS = 20_000
+#: A turn would never end if a branch spins on `asyncio.sleep(0)`, or does I/O without a pause.
+MAX_TURN_ITERATIONS, MAX_IO_ITERATIONS = 20_000, 100
 
 
 class Scheduler:
@@ -36,6 +36,7 @@ class Scheduler:
         self._context = Context()
         self._timers: dict[object, TimerCall] = {}
         self._is_active = self._is_watching = self._is_advancing = False
+        self._quiet_iterations = 0
         self._alarm_at = self._idle_since = math.inf
         self._refreshed_at = time.monotonic()
         replay.on_change = self._on_change
@@ -63,22 +64,25 @@ class Scheduler:
         elif not self._run.is_closed:
             loop.call_soon_threadsafe(self._on_activity, context=self._context)
 
-    def _on_activity(self) -> None:
+    def _on_activity(self, is_in_turn: bool = False) -> None:
         self._is_active = True
+        self._quiet_iterations = 0 if is_in_turn else self._quiet_iterations
         if not self._is_watching:
-            self._is_watching = True
+            self._is_watching, self._quiet_iterations = True, 0
             self._watch_turn(0)
 
     def _watch_turn(self, iterations: int) -> None:
         """Callbacks run in order, so the turn is over if none was added since the last look."""
         loop, home = self._run.loop, self._run.home_loop
         assert loop is not None and home is not None
-        if self._is_active and iterations < MAX_TURN_ITERATIONS:
+        self._quiet_iterations += 1
+        self._run.scope.is_marked |= iterations == MAX_TURN_ITERATIONS
+        is_endless = iterations == MAX_TURN_ITERATIONS or self._quiet_iterations > MAX_IO_ITERATIONS
+        if self._is_active and not is_endless:
             self._is_active = False
             loop.call_soon(self._watch_turn, iterations + 1, context=self._context)
             return
         self._is_watching = False
-        self._run.scope.is_marked |= self._is_active
         self._advance()
         if home is not loop and not home.is_closed():
             home.call_soon_threadsafe(bool)  # The turn may have resolved a future of a step.
@@ -173,7 +177,7 @@ class Scheduler:
             del replay.waiting[call]
             replay.busy.add(call)
             call.wake()
-            journal.after(self._look_again)
+            self._set_alarm(journal.now_ms())
             return
         timers = [one for one in replay.waiting if isinstance(one, TimerCall)]
         is_waiting = len(timers) < len(replay.waiting) or (timers and self._run.is_strict)
@@ -204,23 +208,18 @@ class Scheduler:
         linger_seconds = STRICT_LINGER_SECONDS if self._run.is_strict else LINGER_SECONDS
         return not unexplained or time.monotonic() >= self._idle_since + linger_seconds
 
-    def _look_again(self) -> None:
-        self._run.connection.background.loop.call_soon_threadsafe(self._on_alarm, context=Context())
-
     def _set_alarm(self, now_ms: int) -> None:
+        if self._run.is_closed or not (self._replay.waiting or self._journal.is_rolling_back):
+            return
         times = (at for call in self._replay.waiting if (at := call.wake_at_ms) is not None)
         seconds = min(((at - now_ms) / 1000 for at in times), default=math.inf)
         # An overdue timeout waits for a refresh.
-        seconds = min(max(seconds, 0.001), STRICT_LINGER_SECONDS)
+        seconds = min(max(seconds, 0.002), MAX_ALARM_SECONDS)
         if time.monotonic() + seconds < self._alarm_at:
             self._alarm_at = time.monotonic() + seconds
             Context().run(self._run.connection.background.start, self._ring(seconds))
 
     # The remaining methods run in the background loop.
-
-    def _on_alarm(self) -> None:
-        with self._run.lock:
-            self._on_change()
 
     async def _ring(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -236,7 +235,7 @@ class Scheduler:
             self._refreshed_at = math.inf
             await self._refresh(calls)
             self._refreshed_at = time.monotonic()
-        self._on_alarm()
+        self._on_change()
 
     async def _refresh(self, calls: list[Call]) -> None:
         """:param calls: only those that had started before the request can use its response"""

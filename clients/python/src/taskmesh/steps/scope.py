@@ -33,6 +33,8 @@ class Scope:
         self.owner: object = None
         #: Whether a call has followed something other than an outcome, such as I/O.
         self.is_marked = self.has_overlapped = False
+        #: Whether a timer that the engine cannot see may have cancelled one of its steps.
+        self.has_unrecorded_race = False
         self.has_inserted = self.has_timeout = self.is_aborted = False
         #: The full name of its latest call, after which timers and clock readings are named.
         self.latest = f"{prefix}start"
@@ -43,10 +45,10 @@ class Scope:
         self.occurrences: dict[str, int] = {}
         #: For each `submit_many`: the rejections that it has not read.
         self.rejections: list[dict[int, Any]] = []
-        #: Set while a scheduler follows its turns. The loop calls it for each callback.
-        self.on_activity: Callable[[], object] | None = None
+        #: Set while a scheduler follows its turns. It learns whether a callback is part of one.
+        self.on_activity: Callable[[bool], object] | None = None
         #: The loop adds to these. A cancelled timer and a finished task drop out.
-        self.timers: WeakKeyDictionary[Any, None] = WeakKeyDictionary()
+        self.timers: WeakKeyDictionary[Any, object] = WeakKeyDictionary()
         self.tasks: WeakSet[Any] = WeakSet()
         self._numbers: dict[tuple[int, str], int] = {}
 

@@ -51,6 +51,7 @@ class StepCall(Call):
     ) -> None:
         super().__init__(replay, scope, name, mode)
         self.step, self._function, self.digest = step, function, ""
+        self.is_harmless = step.undo in (None, "none") and not step.final
         self.is_announced = self.has_other_arguments = False
         self._context = contextvars.copy_context()
         self._try_scope: Scope | None = None
@@ -127,7 +128,7 @@ class StepCall(Call):
         self._is_abandoned = True
         if not self.is_ordered:
             self.replay.running.discard(self)
-            self.scope.is_marked = True
+            self.scope.has_unrecorded_race |= self.mode is Mode.ASYNC and not self.scope.is_nested
         elif not (self.is_announced or self.run.is_closed or self.replay.has_unseen_failure()):
             self.abort()
         super().abandon()
@@ -205,6 +206,7 @@ class StepCall(Call):
             if delay_ms is not None and scope.is_aborted and not self.run.is_strict:
                 await self.mode.until(self.replay.overdue[-1], ABORT_GRACE_SECONDS)
             return delay_ms
+        self.run.check(scope)  # A function that was asked to stop may have returned early.
         self._record_result(value, _elapsed_ms(started_at))
         return None
 
@@ -242,8 +244,6 @@ class StepCall(Call):
             return value
 
     def _record_result(self, value: Any, duration_ms: int) -> None:
-        if self._try_scope and self._try_scope.is_aborted and self.run.error:
-            raise Interrupted("the attempt has failed")
         try:
             text = step_json(value, annotation_of(self._function, "return"))
         except Exception as error:

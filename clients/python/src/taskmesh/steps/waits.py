@@ -73,6 +73,7 @@ class Sleep(TimedWait):
         """A sleep of `due - now` is skipped once it is over, which shifts the names of a loop."""
         record = self.record
         is_shifted = record.status == pb.CALL_STATUS_OPEN and self.scope.has_inserted
+        is_shifted &= not self.journal.is_rolling_back
         is_changed = record.digest not in ("", self.digest) and not record.is_resolved
         if is_changed and (is_shifted or self.run.is_strict):
             self.stop(
@@ -96,8 +97,11 @@ class EventWait(TimedWait):
 
     def start(self, event: str = "") -> None:
         for other in self.replay.waiting:
-            is_rival = isinstance(other, EventWait) and other._event == self._event
-            if is_rival and isinstance(other, EventWait) and other._turn != self._turn:
+            if (
+                isinstance(other, EventWait)
+                and other._event == self._event
+                and other._turn != self._turn
+            ):
                 self.journal.stop(
                     f"{quoted(self.name)} waits for the same event as {quoted(other.name)}, which "
                     "is still open: reuse or cancel the first wait, or use distinct names"
@@ -135,6 +139,8 @@ class TimerCall(Call):
         name = scope.claim_after_latest(self.kind, timer.suffix)
         super().__init__(replay, scope, name, Mode.ASYNC)
         self.timer, self.task = timer, timer.task if timer.is_sleep else None
+        # Earlier releases did not record a sleep between two steps.
+        self.is_harmless = timer.is_sleep and not scope.open_calls
 
     @property
     def is_live(self) -> bool:
@@ -168,7 +174,7 @@ class TimerCall(Call):
 
 
 class Now(Call):
-    kind = pb.CALL_KIND_NOW
+    kind, is_harmless = pb.CALL_KIND_NOW, True
 
     @classmethod
     async def read(cls, replay: Replay, mode: Mode) -> datetime:

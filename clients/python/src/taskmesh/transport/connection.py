@@ -127,8 +127,8 @@ class Connection:
     async def aafter_submitting(self, ids: Iterable[str]) -> None:
         pass
 
-    async def run_awaited(self, id: str, is_async: bool, is_invoked: bool = False) -> None:
-        """Precedes a wait for the task, which a local mode runs now. It yields only if async."""
+    async def run_invoked(self, id: str, is_async: bool) -> None:
+        """A local mode runs a task that a test invokes. It yields only if it is async."""
 
     async def get_task(self, id: str, wait: float, min_index: int, linearizable: bool) -> Task:
         """:param wait: seconds for which the node may wait for the task to finish"""
