@@ -107,7 +107,7 @@ class MemoryJournal:
                 plan.undos.add(kind=call.kind, name=call.name)
                 state.calls.append(undo)
                 listed = state.calls[-1]
-                listed.kind, listed.name = pb.CALL_KIND_UNDO, call.name
+                listed.kind, listed.name, listed.scope = pb.CALL_KIND_UNDO, call.name, call.scope
                 listed.key_name = UNDO_PREFIX + call.key_name
             if undo.status == pb.CALL_STATUS_FAILED:
                 plan.stop.reason = (

@@ -114,7 +114,6 @@ class Call:
     is_harmless = False
     #: Whether a direct caller must call `execute` when it wakes.
     is_due = False
-    _follows_undo = True
 
     def __init__(self, replay: Replay, scope: Scope, name: str, mode: Mode) -> None:
         self.replay, self.run, self.journal = replay, replay.run, replay.journal
@@ -208,36 +207,32 @@ class Call:
 
     def declare(self, reversal: pb.Reversal) -> None:
         """Rule 5. Outside a test, a step that declares nothing only stops a rollback."""
-        self.reversal, self._follows_undo = reversal, self.replay.has_reached_undo
+        replay, recorded = self.replay, self.record.reversal
         if self.scope.is_nested:
             if reversal in (pb.REVERSAL_UNDO, pb.REVERSAL_FINAL):
                 raise NonRetryableError(
                     f"step {self.name!r} is inside another, so it cannot have an undo or be final"
                 )
-        elif not reversal and self.run.is_strict and self._follows_undo and not self.is_listed:
+        elif reversal == pb.REVERSAL_UNDO:
+            replay.has_undos = replay.has_reached_undo = True
+        elif not reversal and not replay.has_reached_undo:
+            # It precedes every undo in the code, so running late must not make it block a rollback.
+            is_late = recorded == pb.REVERSAL_NONE if self.is_listed else replay.has_undos
+            reversal = pb.REVERSAL_NONE if is_late else reversal
+        elif not reversal and self.run.is_strict and not self.is_listed:
             self.journal.stop(
                 f"step {quoted(self.name)} follows a step with an undo, so it must declare "
                 'undo=function, undo="none" or final=True'
             )
-        if reversal == pb.REVERSAL_UNDO:
-            self.replay.has_undos = self.replay.has_reached_undo = True
-        if self.record.is_inserted:
-            self._insert()
-        if self.is_listed and self.reversal != self.record.reversal:
+        self.reversal = reversal
+        if self.is_listed and reversal != recorded:
             self.write(pb.FACT_TYPE_DECLARED)
-
-    def _insert(self) -> None:
-        """A call that precedes every undo in the code must not block a rollback by running late."""
-        self.record.is_inserted = True
-        if not (self.reversal or self._follows_undo):
-            self.reversal = pb.REVERSAL_NONE
 
     def check_position(self) -> None:
         """Rule 8: a rollback cannot place an effect that a deploy has put in the task's past."""
         if self.is_listed or self.scope.is_nested or not self.replay.is_before_position(self.scope):
             return
-        self._insert()
-        self.scope.has_inserted = True
+        self.record.is_inserted = self.scope.has_inserted = True
         if self.run.is_strict:
             self.stop(
                 f"a replay has taken another path, and made the new call {quoted(self.name)}: read "

@@ -19,7 +19,7 @@ from ..transport.connection import Connection
 from .calls import Replay
 from .family import Child, Children, Family, TaskResult
 from .mode import Mode, block_on
-from .names import numbered, quoted, shortened
+from .names import digest, numbered, quoted, shortened
 from .request import Request
 from .scope import current_scope
 from .step_options import Step, reversal_of
@@ -135,7 +135,8 @@ class ChildrenWait(ChildWait):
         scope = outer_scope(replay, "wait for children")
         super().__init__(replay, scope, scope.claim(self.kind, "children")[0], mode)
         self.check_order(is_repeat=False)
-        self._family, self._descendants, self._digest = family, descendants, family.digest
+        self._family, self._descendants = family, descendants
+        self._digest = digest(" ".join(sorted(scope.child_ids)))
         if self.record.digest not in ("", self._digest):
             # A deploy has added children before it.
             self.record.status = pb.CALL_STATUS_UNSPECIFIED

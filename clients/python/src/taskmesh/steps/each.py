@@ -107,6 +107,7 @@ class Each(Call):
                 with self.run.lock:
                     self._scheduler.release(scope)
                     self.scope.unseen += scope.unseen
+                    self.scope.child_ids |= scope.child_ids
                     self._count -= 1
                     if self._count == 0:
                         self.scope.open_calls.pop(self, None)

@@ -18,7 +18,7 @@ from ..transport.connection import Connection
 from ..values import json_of
 from .calls import Replay
 from .mode import Mode
-from .names import child_id, data_digest, digest, quoted, resolve_command, shortened
+from .names import child_id, data_digest, quoted, resolve_command, shortened
 from .request import Postponed, Request
 from .scope import Scope
 
@@ -81,9 +81,6 @@ class Family:
         #: A read at this log index sees every child submitted so far.
         self.index = self._run.assigned.fence
         self.has_created, self._has_known = False, self._journal.state.has_children
-        #: An order-independent digest of the children that were submitted outside steps.
-        self._ids: set[str] = set()
-        self._ids_sum = 0
         self._unmatched: list[Child] = []
         self._loading: Future[None] | None = None
         self._known: dict[str, pb.KnownChild] = {}
@@ -92,10 +89,6 @@ class Family:
         self._required: dict[tuple[str, str], set[str]] = defaultdict(set)
         #: For each known child: the scope that has matched it. Each try of a step matches again.
         self._claims: dict[str, Scope] = {}
-
-    @property
-    def digest(self) -> str:
-        return f"{self._ids_sum:x}"
 
     def adopt(self, request: SubmitTaskRequest, key: str | None) -> Child:
         """Makes the submission a child, with an ID that is the same in every run."""
@@ -118,9 +111,7 @@ class Family:
             has_key = request.idempotency_key or request.unique_key or request.debounce.key
             request.origin.scope, request.origin.digest = scope.prefix, content
             request.origin.is_keyed = key is not None or bool(has_key)
-            if not scope.is_nested and request.id not in self._ids:
-                self._ids.add(request.id)
-                self._ids_sum += int(digest(request.id), 16)
+            scope.child_ids.add(request.id)
             self._unmatched.append(child := Child(request, scope, is_admitted=is_late))
             return child
 

@@ -43,6 +43,8 @@ class Scope:
         self.unseen: list[Any] = []
         #: The number of its children without a key, by type and data.
         self.occurrences: dict[str, int] = {}
+        #: Of the children that it and its finished items have submitted.
+        self.child_ids: set[str] = set()
         #: For each `submit_many`: the rejections that it has not read.
         self.rejections: list[dict[int, Any]] = []
         #: Set while a scheduler follows its turns. It learns whether a callback is part of one.
