@@ -105,6 +105,6 @@ export function resolutionEffect(
     : "The step counts as completed. It declares no undo, so the task stops once more to ask whether to keep it.";
 }
 
-function isUndo(name: string): boolean {
+export function isUndo(name: string): boolean {
   return name.startsWith("undo:");
 }

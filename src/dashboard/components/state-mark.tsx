@@ -27,7 +27,7 @@ const MARK_BY_STATE: Readonly<Record<string, MarkName>> = {
   timed_out: "failed",
   abandoned: "cancelled",
   started: "running",
-  interrupted: "lost",
+  unfinished: "waiting",
   undone: "cancelled",
   active: "done",
   paused: "waiting",

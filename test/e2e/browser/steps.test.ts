@@ -1,8 +1,9 @@
 // Tests a multi-step task on the dashboard: its timeline, its children, and actions on related tasks.
 import { once } from "node:events";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { createWorker, workflow } from "taskmesh/worker";
+import { createWorker } from "taskmesh/worker";
 import { SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
+import { StoppingOrders } from "../../support/stopping-orders.js";
 import { chromiumPath, useDashboard } from "./dashboard-page.js";
 
 const HOUR_MS = 3_600_000;
@@ -75,49 +76,54 @@ describe.skipIf(chromiumPath === undefined)("steps in a browser (needs chromium)
     await unrelated.waitFor();
 
     await window.goTo(`tasks/${(await http.submit({ type: "batch" })).id}`);
-    await waitForRow(/children wait.*waiting.*0 of 1 finished/);
+    await waitForRow(/children wait.*waiting/);
+    await timeline.getByText("Children: 1 unfinished").waitFor();
 
     const payment = await http.submit({ type: "pay", maxAttempts: 3, backoff: { delayMs: 10 } });
     await window.goTo(`tasks/${payment.id}`);
     await waitForRow(/charge step.*failed.*3 failed tries.*Error: declined.*Retry from here/);
-    await page.getByLabel("Status explanation").getByText("Its last attempt failed.").waitFor();
+    await page.getByLabel("Status explanation").getByText('Step "charge" failed.').waitFor();
     expect(await timeline.getByRole("listitem").count()).toBe(2);
     expect((await page.getByRole("main").innerText()).match(/declined/g)).toHaveLength(1);
     await timeline.getByRole("button", { name: "Retry from here" }).first().click();
-    await expect.poll(() => page.getByRole("dialog").getByRole("listitem").count()).toBe(1);
+    await expect.poll(() => page.getByRole("dialog").getByRole("listitem").count()).toBe(2);
     await page.getByRole("button", { name: "Go back" }).click();
     await timeline.getByRole("button", { name: "Retry from here" }).last().click();
     await page.getByRole("button", { name: "Discard and retry" }).click();
-    await expect.poll(async () => (await http.task(payment.id)).history).toHaveLength(6);
+    await expect.poll(async () => (await http.task(payment.id)).history).toHaveLength(2);
     await window.close();
   });
 
-  test("names the step that a workflow died of, and retries only that step", async () => {
+  test("leads from the overview to a stopped order, which is resolved by keyboard", async () => {
     const { http, ports } = fixture.mesh;
-    await expect.poll(() => http.supportsVersion(SUPPORTED_VERSION)).toBe(true);
-    const refund = workflow(async (_, ctx) => {
-      await ctx.step("look-up", () => ({ receipt: 7 }));
-      await ctx
-        .step("pay-out", () => Promise.reject(new Error("the bank is unavailable")))
-        .finally(() => ctx.step("alert", () => true));
-    });
-    const nodes = `127.0.0.1:${String(ports[1])}`;
-    const worker = createWorker({ nodes, stopOnSignals: false, handlers: { refund } });
-    await worker.start();
-    onTestFinished(() => worker.stop());
-    const { id } = await http.submit({ type: "refund", maxAttempts: 3, backoff: { delayMs: 10 } });
-    await http.waitUntilFinished(id);
-
-    const window = await fixture.browser.open(`tasks/${id}`);
+    const orders = await StoppingOrders.start(http, `127.0.0.1:${String(ports[1])}`);
+    onTestFinished(() => orders.stop());
+    const parent = await orders.run("checkout");
+    const window = await fixture.browser.open(`tasks/${parent.id}`);
     const { page } = window;
-    await page.getByLabel("Status explanation").getByText('Step "pay-out" failed').waitFor();
-    await page.getByText("3 failed tries").waitFor();
-    const text = await page.getByRole("main").innerText();
-    expect(text.match(/the bank is unavailable/g)).toHaveLength(1);
-    expect(text).toContain(`taskmesh retry ${id} --failed`);
-    await page.getByRole("button", { name: "Retry what failed" }).click();
-    await page.getByText("Failed steps and dead children retried.").waitFor();
-    await page.getByText("6 failed tries").waitFor();
+    await page.getByText("Stopped child", { exact: true }).waitFor();
+
+    await window.goTo("overview");
+    const problem = page.getByRole("listitem").filter({ hasText: "Stopped task" });
+    await problem.getByRole("link", { name: /"order" stopped: step "charge"/ }).click();
+    await page.getByRole("button", { name: orders.chargeKeys[0] ?? "no key" }).waitFor();
+    expect(await page.getByRole("button", { name: "Retry from here" }).count()).toBe(0);
+    await page.getByRole("button", { name: "Resolve…" }).press("Enter");
+    const dialog = page.getByRole("dialog", { name: 'Did "charge" take effect?' });
+    await dialog.getByText("calls the step's undo").waitFor();
+    expect(await window.accessibilityViolations()).toEqual([]);
+    for (const key of ["Space", "Tab"]) await page.keyboard.press(key);
+    await page.keyboard.type("ch_1");
+    await dialog.getByRole("button", { name: "Resolve" }).press("Enter");
+    await dialog.getByRole("alert").getByText("not valid JSON").waitFor();
+    await dialog.getByLabel("result as JSON").fill('"ch_1"');
+    await dialog.getByRole("button", { name: "Resolve" }).press("Enter");
+
+    await page
+      .getByRole("listitem")
+      .filter({ hasText: /^reserve.*undone/ })
+      .waitFor();
+    expect(orders.effects).toEqual(["reserve", "refund ch_1", "release"]);
     await window.close();
   });
 

@@ -293,6 +293,17 @@ describe("the other task calls", () => {
     expect(response.json()).toMatchObject({ code: "invalid_field", field });
   });
 
+  it.each([
+    [{ resolution: { step: "charge" } }, "resolution.done"],
+    [{ resolution: { step: "", done: true } }, "resolution.step"],
+    [{ fromStep: "charge" }, "fromStep"],
+  ])("reject a retry with %j", async (payload, field) => {
+    const url = `/tasks/${await submitTask()}/retry`;
+    const response = await mesh.app.inject({ method: "POST", url, payload });
+
+    expect(response.json()).toMatchObject({ code: "invalid_field", field });
+  });
+
   it("cancel and retry a task", async () => {
     const id = await submitTask();
 

@@ -5,6 +5,7 @@ import { shownStatus } from "../../../contract/presentation.js";
 import type { TaskPage } from "../../../contract/resources/responses.js";
 import type { StepFailureJson, StepJson, StepPageJson } from "../../../contract/resources/step.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
+import { isUndo } from "../../../contract/retry-preview.js";
 import { ActionButton } from "../../components/action.js";
 import { formatClock, formatSpan } from "../../components/age.js";
 import { formatNumber } from "../../components/figure.js";
@@ -20,16 +21,10 @@ import { Button } from "../../components/button.js";
 const MAX_CHILDREN = 20;
 const MAX_PREVIEW_CHARS = 80;
 
-const STEP_LABELS = {
-  unknown: "step",
-  none: "step",
-  function: "step with undo",
-  final: "final step",
-};
 /** A call stays open in the record if its task finishes first. */
 const LEFT_OPEN: Readonly<Record<string, string>> = {
   waiting: "abandoned",
-  started: "interrupted",
+  started: "unfinished",
 };
 
 interface Row {
@@ -74,7 +69,6 @@ export function StepTimeline({ task, firstPage, nowMs, canAct }: StepTimelinePro
     ...stepRows(page, task, nowMs),
     ...discardedUndoRows(page),
     ...(childPage?.tasks ?? []).map(childRow),
-    ...childWaitRows(task),
   ].sort((a, b) => a.startMs - b.startMs);
   if (rows.length === 0 && cursor === undefined && !task.children) return null;
   const axis = {
@@ -188,15 +182,22 @@ function discardedUndoRows(
     }));
 }
 
+function labelOf({ kind, status, undo }: StepJson): string {
+  if (kind !== "run") return kind;
+  if (status === "waiting") return "wait";
+  if (undo === "final") return "final step";
+  return undo === "function" ? "step with undo" : "step";
+}
+
 function stepRow(step: StepJson, task: TaskJson, nowMs: number): Row {
   const { name, kind, wakeAt } = step;
   const status = (task.finishedAt !== null && LEFT_OPEN[step.status]) || step.status;
   const wakeVerb = kind === "sleep" ? "wakes" : "times out";
   return {
     key: `${kind} ${name}`,
-    step: step.fence === 0 || name.startsWith("undo:") ? undefined : name,
+    step: step.fence === 0 || isUndo(name) ? undefined : name,
     name,
-    kind: kind === "run" ? STEP_LABELS[step.undo ?? "unknown"] : kind,
+    kind: labelOf(step),
     status,
     startMs: Date.parse(step.startedAt),
     endMs: parseTime(step.finishedAt ?? task.finishedAt),
@@ -255,23 +256,6 @@ function FailedTries({
       ))}
     </details>
   );
-}
-
-/** A wait for children has no step record while it is in progress. */
-function childWaitRows({ suspension, children, history, createdAt }: TaskJson): Row[] {
-  if (suspension?.children !== true || !children) return [];
-  const { total, completed, dead, cancelled } = children;
-  return [
-    {
-      key: "children",
-      name: "children",
-      kind: "wait",
-      status: "waiting",
-      startMs: Date.parse(history.at(-1)?.finishedAt ?? createdAt),
-      endMs: null,
-      detail: `${formatNumber(completed + dead + cancelled)} of ${formatNumber(total)} finished`,
-    },
-  ];
 }
 
 function childRow(child: TaskJson): Row {

@@ -3,6 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { TaskJson } from "../../../contract/resources/task.js";
 import type { WhyJson } from "../../../contract/resources/why.js";
 import {
+  isUndo,
   readStoppedStep,
   resolutionEffect,
   type StoppedStep,
@@ -85,13 +86,19 @@ export function ResolveDialog({
       onClose={onClose}
     >
       <p>
-        Check in the system that the step calls. The task continues on your answer, which you cannot
-        change afterwards.
+        Check the system that the step calls. The task acts on your answer immediately. To try a
+        failed step again with the same key, go back and retry instead.
       </p>
       {step.status === undefined ? <p>{task.error?.message}</p> : null}
       <StopFacts step={step} />
-      {verdict(true, "Done: it took effect")}
-      {verdict(false, "Not done: it had no effect, or I have reversed it")}
+      {verdict(
+        true,
+        `Done: it took effect${isUndo(step.name) ? ", or I have done it myself" : ""}`,
+      )}
+      {verdict(
+        false,
+        `Not done: it had no effect${isUndo(step.name) ? "" : ", or I have reversed it"}`,
+      )}
       <label>
         If done, its result as JSON (optional)
         <textarea name="value" rows={3} spellcheck={false} disabled={done !== true} />

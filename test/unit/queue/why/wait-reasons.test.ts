@@ -257,12 +257,13 @@ test.each([
     { waiting_for_event: /events "a", "b"/, waiting_for_children: /4 of 10 unfinished/ },
   ],
   [{ children: true, descendants: true }, { waiting_for_descendants: /all their descendants/ }],
+  [{ retries: ["charge"], wakeAtMs: NOW_MS + 1 }, { sleeping: /to retry the step "charge"/ }],
   [{ wakeAtMs: NOW_MS + 1 }, { snoozed: /resumes by/ }],
   [{ sleeps: ["nap"], wakeAtMs: NOW_MS }, { due: /is due/ }],
 ])("a suspended task reports what it waits for: %j", (waits, expected) => {
   const reasons = createFixture().reasonsOf({
     status: TaskStatus.SCHEDULED,
-    suspension: { sleeps: [], events: [], children: false, ...waits },
+    suspension: { sleeps: [], events: [], retries: [], children: false, ...waits },
     children: { total: 10, completed: 3, dead: 2, cancelled: 1 },
   });
 
