@@ -33,7 +33,7 @@ function filesWithFakeClock(): string[] {
  */
 const ISOLATED = [
   "test/**/presence/*.test.ts",
-  "test/simulation/handlers/*.test.ts",
+  "test/simulation/handlers/wrong-results.test.ts",
   "test/*/queue/leader/**/*.test.ts",
   "test/unit/security/access/early-exit.test.ts",
   ...filesWithFakeClock(),

@@ -40,9 +40,9 @@ const WORKER_PEAK = "worker, peak, MB";
 const APPLICATION = fileURLToPath(new URL("steps/application.mjs", import.meta.url));
 const FAN_OUTS = {
   "50 branches": { count: 50 },
-  "50 branches, IDs without digits": { count: 50, variant: "letters" },
   "50 branches, steps with options": { count: 50, variant: "options" },
   "50 branches, steps that use their signal": { count: 50, variant: "signal" },
+  "50 branches, steps that use their key": { count: 50, variant: "key" },
   "5 branches": { count: 5 },
 };
 const CASES = { throughput, parallel, replay, children, sleepers };
@@ -91,7 +91,10 @@ const command = benchmark("steps", METHOD)
     [10_000, 100_000],
   )
   .option("--sleepers <count>", "sleeping jobs", integerParser("--sleepers", 1, 1e7), 100_000)
-  .option("--baseline <folder>", "a built checkout whose worker the case parallel measures too")
+  .option(
+    "--baseline <folder>",
+    "a built checkout whose worker throughput and parallel measure too",
+  )
   .action(async (selectedCases: readonly Case[], options: Options) => {
     const cases = selectedCases.length > 0 ? selectedCases : (Object.keys(CASES) as Case[]);
     const systems = cases.includes("throughput") ? [TASKMESH, DBOS] : [TASKMESH];
@@ -109,11 +112,14 @@ await run(command);
 async function throughput(results: Results, options: Options): Promise<void> {
   const { rounds, steps, seconds, concurrency, dbosPool } = options;
   const measure = async (system: string, target: object): Promise<void> => {
-    const warmUpMs = WARM_UP_MS[system === TASKMESH ? "mesh" : "peer"];
-    for (const [at, jobs] of concurrency.entries()) {
-      const workload = `jobs of ${steps} steps, ${jobs} at a time`;
+    const warmUpMs = WARM_UP_MS[system === DBOS ? "peer" : "mesh"];
+    const variants = system === DBOS ? [undefined] : [undefined, "key"];
+    const workloads = variants.flatMap((variant) => concurrency.map((jobs) => ({ variant, jobs })));
+    for (const [at, { variant, jobs }] of workloads.entries()) {
+      const workload = `jobs of ${steps} steps${variant ? " that use their key" : ""}, ${jobs} at a time`;
       await runApplication(results, system, workload, {
         ...target,
+        variant,
         jobs,
         steps,
         seconds,
@@ -121,9 +127,11 @@ async function throughput(results: Results, options: Options): Promise<void> {
       });
     }
   };
-  const measurements = [
-    () => withMesh(options, (nodes) => measure(TASKMESH, { mode: "steps", nodes })),
-  ];
+  const measurements = workersOf(options).map(
+    ({ system, folder }) =>
+      () =>
+        withMesh(options, (nodes) => measure(system, { mode: "steps", nodes, folder })),
+  );
   try {
     const dbos = { mode: "dbos", folder: installDbos(), poolSize: dbosPool };
     measurements.push(() => withPostgres((url) => measure(DBOS, { ...dbos, url })));
@@ -139,9 +147,7 @@ async function throughput(results: Results, options: Options): Promise<void> {
 
 /** The CPU time of a worker that has its process to itself. Each branch has two steps with names of their own. */
 async function parallel(results: Results, options: Options): Promise<void> {
-  const workers = [{ system: TASKMESH, folder: packageRoot }];
-  if (options.baseline !== undefined)
-    workers.push({ system: BASELINE, folder: path.resolve(options.baseline) });
+  const workers = workersOf(options);
   await withMesh(options, async (nodes) => {
     for (let round = 0; round < options.rounds; round += 1)
       for (const [workload, shape] of Object.entries(FAN_OUTS))
@@ -153,6 +159,12 @@ async function parallel(results: Results, options: Options): Promise<void> {
             ...shape,
           });
   });
+}
+
+function workersOf({ baseline }: Options): { system: string; folder: string }[] {
+  const workers = [{ system: TASKMESH, folder: packageRoot }];
+  if (baseline !== undefined) workers.push({ system: BASELINE, folder: path.resolve(baseline) });
+  return workers;
 }
 
 async function replay(results: Results, options: Options): Promise<void> {

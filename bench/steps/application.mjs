@@ -39,7 +39,7 @@ const MODES = {
 };
 
 const { mode, nodes, url, folder, variant, poolSize, jobs, steps, seconds, warmUpMs, count } =
-  /** @type {{mode: keyof typeof MODES, nodes: string[], url: string, folder: string, variant?: string} & Record<"poolSize" | "jobs" | "steps" | "seconds" | "warmUpMs" | "count", number>} */ (
+  /** @type {{mode: keyof typeof MODES, nodes: string[], url: string, folder?: string, variant?: string} & Record<"poolSize" | "jobs" | "steps" | "seconds" | "warmUpMs" | "count", number>} */ (
     JSON.parse(process.argv[2] ?? "")
   );
 process.stdout.write(`${JSON.stringify(await MODES[mode]())}\n`);
@@ -101,21 +101,30 @@ function measureSteps() {
   );
 }
 
+/** @returns {Promise<typeof import("taskmesh/worker")>} */
+function importWorkerSdk() {
+  return import(folder === undefined ? "taskmesh/worker" : `${folder}/dist/sdk/worker/index.js`);
+}
+
+/**
+ * A step that returns 1. A baseline passes the signal and the key only to a step with options.
+ * @param {Pick<import("taskmesh/worker").HandlerContext, "step">} ctx
+ * @param {string} name
+ */
+function stepOf(ctx, name) {
+  if (variant === "signal") return ctx.step(name, ({ signal }) => Number(!signal.aborted), {});
+  if (variant === "key")
+    return ctx.step(name, ({ idempotencyKey }) => Number(idempotencyKey !== ""), {});
+  return variant === "options"
+    ? ctx.step(name, () => 1, { maxAttempts: 2 })
+    : ctx.step(name, () => 1);
+}
+
 async function measureParallel() {
-  const sdk = /** @type {typeof import("taskmesh/worker")} */ (
-    await import(`${folder}/dist/sdk/worker/index.js`)
-  );
-  const toLetter = (/** @type {string} */ digit) => "abcdefghij".charAt(Number(digit));
-  const ids = Array.from({ length: count }, (_, id) =>
-    variant === "letters" ? String(id).replaceAll(/\d/g, toLetter) : id,
-  );
+  const sdk = await importWorkerSdk();
+  const ids = Array.from({ length: count }, (_, id) => id);
   const fanOut = sdk.workflow(async (_, ctx) => {
-    const step = (/** @type {string} */ name) => {
-      if (variant === "signal") return ctx.step(name, ({ signal }) => Number(!signal.aborted), {});
-      return variant === "options"
-        ? ctx.step(name, () => 1, { maxAttempts: 2 })
-        : ctx.step(name, () => 1);
-    };
+    const step = (/** @type {string} */ name) => stepOf(ctx, name);
     const sums = await Promise.all(
       ids.map(async (id) => (await step(`load-${id}`)) + (await step(`send-${id}`))),
     );
@@ -233,12 +242,13 @@ async function submitSleepers() {
  * @param {(client: import("taskmesh/client").Client) => Promise<Figures>} measure
  */
 async function withWorker(concurrency, measure) {
-  const worker = createWorker({
+  const sdk = await importWorkerSdk();
+  const worker = sdk.createWorker({
     nodes,
     concurrency,
     tasks: defineTasks({ job: task(), parent: task(), child: task(), sleeper: task() }),
     handlers: {
-      job: (_, ctx) => runSteps((name, run) => ctx.step(name, run)),
+      job: (_, ctx) => runSteps((name) => stepOf(ctx, name)),
       child: ({ data }) => data,
       // The submissions are outside a step, so the time includes replaying them.
       parent: async ({ data }, ctx) => {

@@ -14,7 +14,8 @@ import type { LogLevel } from "../../worker/attempts/log-line.js";
 import { stringifyField } from "../../contract/input/json-text.js";
 import type { AsJson } from "../../contract/task-types/index.js";
 import { resultOf } from "../../worker/attempts/outcome.js";
-import { CallKind, type Fact, FactType } from "../../gen/mesh/v1/workflow.js";
+import type { Entry } from "../../contract/workflow/journal.js";
+import { CallKind, FactType } from "../../gen/mesh/v1/workflow.js";
 import { parseResult } from "../../worker/attempts/workflow/arguments.js";
 import { durableCalls } from "../../worker/attempts/workflow/calls.js";
 import { type Declarable, DECLARE } from "../../worker/attempts/workflow/declaration.js";
@@ -98,7 +99,7 @@ export function fakeContext({
   const task = new MemoryTask(randomUUID(), controller.signal, {
     ...{ events, children, descendants },
     dependencies: results.map(({ id, status, result }) => ({ id, status, result })),
-    onFact: (fact, value) => recorder.onFact(fact, value),
+    onFact: (entry) => recorder.onFact(entry),
     onChild: ({ type, dataJson, optionsJson, key }) => {
       const options = JSON.parse(optionsJson, reviveRunAt) as ChildOptions;
       const data: unknown = JSON.parse(dataJson);
@@ -168,11 +169,12 @@ class Recorder {
     for (const counts of this.#counts.values()) counts.run = 0;
   }
 
-  onFact({ type, kind, name, delayMs, wakeAtMs = 0 }: Fact, value: string): void {
+  onFact({ fact, value, atMs }: Entry): void {
+    const { type, kind, name, delayMs, wakeAtMs = 0 } = fact;
     if (type === FactType.COMPLETED && kind === CallKind.STEP)
       this.steps[name] = parseResult(value);
     if (type === FactType.STARTED && kind === CallKind.SLEEP)
-      this.sleeps[name] = delayMs ?? Math.max(0, wakeAtMs - Date.now());
+      this.sleeps[name] = delayMs ?? Math.max(0, wakeAtMs - atMs);
   }
 
   /** Counts an output. Returns false if it only repeats that of an earlier run. */

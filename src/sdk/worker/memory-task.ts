@@ -31,7 +31,7 @@ export interface Surroundings {
   readonly children: Outcomes;
   readonly descendants: Outcomes;
   readonly dependencies: Outcomes;
-  onFact(fact: Fact, value: string): void;
+  onFact(entry: Entry): void;
   onChild(request: ChildRequest): void;
 }
 
@@ -72,7 +72,7 @@ export class MemoryTask implements WorkflowStore {
     const entry: Entry = { fact, value, fence: this.fence, attempt: 1, atMs: this.#nowMs };
     this.journal.append(entry);
     if (fact.type === FactType.STARTED && fact.kind === CallKind.EVENT) this.#sendEvent(fact);
-    this.#world.onFact(fact, value);
+    this.#world.onFact(entry);
     return Promise.resolve();
   }
 

@@ -33,7 +33,6 @@ export class StrictRuns {
   readonly #path = new Map<string, string[]>();
   /** By scope, how many calls the current run has made. */
   readonly #progress = new Map<string, number>();
-  #hasUndo = false;
   #isYielding = false;
   #lateReason: string | undefined;
   #hasFailed = false;
@@ -75,6 +74,7 @@ export class StrictRuns {
     for (;;) {
       const [run, ended] = this.#start(code);
       const ending = await ended;
+      run.close();
       if (this.#lateReason !== undefined) throw new TaskStoppedError(this.#lateReason);
       if (ending.kind === "failed") throw ending.error;
       if (ending.kind === "settled") {
@@ -104,7 +104,7 @@ export class StrictRuns {
       onAdmitted: (operation) => this.#check(operation),
     }));
     this.#progress.clear();
-    this.#hasUndo = this.#isYielding = false;
+    this.#isYielding = false;
     this.#options.onRun(false);
     const finish = async (value: unknown, thrown?: Thrown): Promise<void> => {
       run.noteStray();
@@ -150,7 +150,7 @@ export class StrictRuns {
         this.#childIds.set(key, id);
         return id;
       },
-      pause: (delayMs) => Promise.resolve(task.skip(delayMs)),
+      pause: (delayMs) => Promise.resolve(delayMs).then((ms) => task.skip(ms)),
       recordLate: (_, value) => (this.#lateReason = JSON.parse(value) as string),
     };
   }
@@ -174,11 +174,10 @@ export class StrictRuns {
       run.stop(undefined, otherPath(run, label, calls[index]));
     if (operation instanceof Sleep && recorded?.digest && recorded.digest !== operation.digest)
       operation.stop(`a replay has asked for another duration of ${label}: ${OUTSIDE_STEPS}`);
-    if (this.#hasUndo && operation instanceof Effect && reversal === Reversal.UNSPECIFIED)
+    if (operation instanceof Effect && operation.followsUndo && reversal === Reversal.UNSPECIFIED)
       operation.stop(
         `${label} follows a step with an undo, so a rollback must know what to do with it: give it an undo function, undo: "none" or final: true`,
       );
-    this.#hasUndo ||= reversal === Reversal.UNDO;
   }
 
   /** @throws TaskStoppedError if the handler has finished sooner than in an earlier run, or in another way */

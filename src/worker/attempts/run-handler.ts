@@ -9,7 +9,6 @@ import {
   type HandledTask,
   NonRetryableError,
   type TaskHandler,
-  TaskStoppedError,
   type WorkerMiddleware,
 } from "./handler.js";
 import {
@@ -82,8 +81,9 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
     // Throwing in response to an abort is not a task failure.
     if (stopOrder.voidsResult) return ABORTED_RESULT;
     // Middleware cannot replace the error with which a run has ended.
-    const error = run.ending?.kind === "failed" ? run.ending.error : thrown;
-    if (error instanceof MeshNotUpgraded) return handedBack(error.message);
+    const ended = run.ending?.kind === "failed" ? run.ending : undefined;
+    if (ended?.error instanceof MeshNotUpgraded) return handedBack(ended.error.message);
+    const error = ended === undefined ? thrown : ended.error;
     return run.isRejectedWrite(error) ? handedBack(REDIS_FULL) : failureResult(error, context);
   } finally {
     untrack();
@@ -106,7 +106,7 @@ function failureResult(error: unknown, { run, context }: AttemptContext): Attemp
     ...(failed.length > 0 && { failedSteps }),
     failure: {
       ...taskFailure,
-      ...((failed.length > 0 || error instanceof TaskStoppedError) && { retryable: false }),
+      ...((failed.length > 0 || workflow.isStopped) && { retryable: false }),
       ...(workflow.resetsAttempts && { resetsAttempts: true }),
     },
   };
@@ -149,8 +149,7 @@ function runChain(
         const workflow = attempt.run.usedWorkflow;
         if (workflow !== undefined) {
           const { attempt: number, maxAttempts } = options.assignment;
-          const isFinal =
-            error instanceof TaskStoppedError || workflow.failuresIn(error).length > 0;
+          const isFinal = workflow.isStopped || workflow.failuresIn(error).length > 0;
           const isLast = (workflow.resetsAttempts ? 1 : number) >= maxAttempts;
           Object.assign(attempt.context, { isLastAttempt: isFinal || isLast });
         }

@@ -30,6 +30,8 @@ export interface SimulationOptions extends Partial<Pick<Surroundings, "events" |
   readonly latency?: () => number;
   /** Called for each fact and submission, with their count so far. The worker dies before or after it is stored. */
   readonly crashAt?: (writes: number) => "before" | "after" | undefined;
+  /** Called once the attempt that has crashed is over. */
+  readonly onCrash?: () => unknown;
   /** Replaces the mesh's response. */
   readonly intercept?: (request: MeshRequest) => MeshResponse | undefined;
 }
@@ -55,7 +57,7 @@ export class SimulatedTask {
       children: options.children ?? [],
       descendants: [],
       dependencies: [],
-      onFact: (fact) => this.facts.push(fact),
+      onFact: ({ fact }) => this.facts.push(fact),
       onChild: ({ dataJson }) => this.children.push(JSON.parse(dataJson)),
     });
   }
@@ -103,6 +105,7 @@ export class SimulatedTask {
         return { status: "rolled-back", message };
       }
       if (result.kind === "suspended") mesh.waitOut(result.suspension);
+      if (result.kind === "handed-back") this.#options.onCrash?.();
       if (result.kind !== "failure") continue;
       const { error, retryable } = result.failure;
       message = error?.message;
@@ -113,6 +116,11 @@ export class SimulatedTask {
       attempt = 1;
     }
     throw new Error(`the task has not finished in ${MAX_RUNS} runs`);
+  }
+
+  /** Starts a rollback, if there is anything to undo. Otherwise the task continues. */
+  cancel(): void {
+    if (this.mesh.hasUndos) this.mesh.decide(FactType.ROLLBACK_STARTED);
   }
 
   async #respond(request: MeshRequest, stopOrder: StopOrder): Promise<MeshResponse> {

@@ -1,6 +1,6 @@
 // Turns, marks, dormant waits and the abandoned run: the parts of the engine that depend on JavaScript's promises.
 import { AsyncLocalStorage } from "node:async_hooks";
-import { setImmediate as io } from "node:timers/promises";
+import { setImmediate } from "node:timers/promises";
 import { describe, expect, test, vi } from "vitest";
 import { type HandlerContext, workflow } from "../../../src/sdk/worker/index.js";
 import { SimulatedTask } from "./simulated-task.js";
@@ -10,6 +10,8 @@ type Program = (ctx: HandlerContext) => Promise<unknown>;
 
 const finish = (program: Program, task = new SimulatedTask()) =>
   task.finish((_, ctx) => program(ctx));
+/** Work that is not a call of `ctx`. */
+const io = (): Promise<number> => setImmediate(1);
 const one = (): number => 1;
 const byItself = { key: (item: string | number) => item };
 
@@ -33,8 +35,8 @@ describe("a scope that awaits something other than ctx", () => {
       async (ctx) => [
         await io(),
         await ctx.now(),
-        await ctx.sleep("a", 1),
-        await ctx.sleep("a", 1),
+        await ctx.sleep("a", 1).then(one),
+        await ctx.sleep("a", 1).then(one),
       ],
     ],
     [
@@ -73,7 +75,7 @@ describe("a scope that awaits something other than ctx", () => {
         await io(),
         await ctx.step("a", one),
         await io(),
-        await ctx.sleep("b", DAY_MS),
+        await ctx.sleep("b", DAY_MS).then(one),
         await io(),
         await ctx.step("c", one),
       ],

@@ -3,6 +3,7 @@ import { setImmediate as io } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { CallKind, FactType } from "../../../src/gen/mesh/v1/workflow.js";
 import { NonRetryableError, type StepOptions, workflow } from "../../../src/sdk/worker/index.js";
+import { MemoryTask } from "../../../src/sdk/worker/memory-task.js";
 import type { TaskHandler } from "../../../src/worker/attempts/handler.js";
 import {
   childIdOf,
@@ -45,7 +46,7 @@ test("a rollback stops at a step that declares nothing, and continues once a dep
       await ctx.waitForEvent("delivered");
     };
   await task.attempt(order({}));
-  task.mesh.decide(FactType.ROLLBACK_STARTED);
+  task.cancel();
 
   expect(await task.finish(order({}))).toEqual(stoppedBy("declares no undo"));
   expect(provider.actions).toEqual(["charge", "ship"]);
@@ -57,11 +58,11 @@ test("a rollback stops at a step that declares nothing, and continues once a dep
 test("a loop over rows that it reads outside a step is stopped, and ctx.each sends every row", async () => {
   const sendAll = async (useEach: boolean) => {
     const unsent = new Set([1, 2, 3, 4]);
-    let hasFailed = false;
+    const flaky = new Set([2]);
     const outcome = await new SimulatedTask().finish(async (_, ctx) => {
       const send = async (row: number): Promise<void> => {
         await ctx.step("send", () => unsent.delete(row));
-        if (row === 2 && !hasFailed && (hasFailed = true)) throw new Error("connection lost");
+        if (flaky.delete(row)) throw new Error("connection lost");
       };
       const rows = await io([...unsent]);
       if (useEach) await ctx.each("rows", rows, { key: (row) => row }, send);
@@ -143,7 +144,7 @@ test("a cancellation finishes a step whose worker was killed, and then undoes it
     await ctx.step("ship", provider.step("ship"), { final: true });
   };
   await task.attempt(order);
-  task.mesh.decide(FactType.ROLLBACK_STARTED);
+  task.cancel();
 
   expect((await task.finish(order)).status).toBe("rolled-back");
   expect(provider.actions).toEqual(["charge", "refund"]);
@@ -167,9 +168,8 @@ test("a loop that skips its sleep by the clock is stopped, and sleepUntil is on 
   // The handler's clock follows the skips of the mesh's.
   let skippedMs = 0;
   const { now } = Date;
-  const { MemoryTask } = await import("../../../src/sdk/worker/memory-task.js");
   const waitOut = vi.spyOn(MemoryTask.prototype, "waitOut");
-  waitOut.mockImplementation(function (this: InstanceType<typeof MemoryTask>, { snoozeMs = 0 }) {
+  waitOut.mockImplementation(function (this: MemoryTask, { snoozeMs = 0 }) {
     skippedMs += snoozeMs;
     this.skip(snoozeMs);
   });
@@ -240,6 +240,6 @@ test("every step has a key, and keys, long names and keyed children are those of
     idempotencyKeyOf(TASK_ID, "charge", ""),
     childIdOf(TASK_ID, "resize", "key a"),
   ]);
-  expect(result).toEqual(["@KEY", "@CHILD"]);
-  expect(shorten("n".repeat(257))).toBe(`${"n".repeat(200)}@SHORT`);
+  expect(result).toEqual(["7a0ba06d-26f7-44d4-885c-245bd83bb5de", "01ARZ3NDEKWAP9WM1NA27B0NBW"]);
+  expect(shorten("n".repeat(257))).toBe(`${"n".repeat(200)}~_1fMfB72`);
 });

@@ -19,13 +19,10 @@ const notCalled = (): never => {
 
 export const NO_ACCESS: MeshAccess = {
   submit: notCalled,
-  get: notCalled,
   recordSteps: notCalled,
-  sendEvent: notCalled,
-  listSteps: notCalled,
+  syncWorkflow: notCalled,
+  listKnownChildren: notCalled,
   listResults: notCalled,
-  cancel: notCalled,
-  retry: notCalled,
 };
 
 /** Registers types that run in the node's own thread. */

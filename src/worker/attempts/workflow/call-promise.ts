@@ -10,7 +10,7 @@ const calledFunctions = new WeakSet<object>();
 
 export class CallPromise<Value> extends Promise<Value> {
   static {
-    Object.defineProperty(this.prototype, "constructor", {
+    void Object.defineProperty(this.prototype, "constructor", {
       get(this: object): PromiseConstructor {
         if (#awaits in this) {
           this.#awaits += 1;
@@ -22,7 +22,7 @@ export class CallPromise<Value> extends Promise<Value> {
   }
 
   readonly resolve: (value: Value) => void;
-  readonly reject: (error: unknown) => void;
+  readonly #reject: (error: unknown) => void;
   readonly #onSubscribed: (() => void) | undefined;
   /** The reads of `constructor` that no combinator has followed up. */
   #awaits = 0;
@@ -34,7 +34,7 @@ export class CallPromise<Value> extends Promise<Value> {
     let reject!: (error: unknown) => void;
     super((...functions) => ([resolve, reject] = functions));
     this.resolve = resolve;
-    this.reject = reject;
+    this.#reject = reject;
     this.#onSubscribed = onSubscribed;
   }
 
@@ -58,19 +58,23 @@ export class CallPromise<Value> extends Promise<Value> {
       subscribers.push(() => isDecided() || derived.isAbandoned);
       this.#subscribe(noting(onFulfilled), noting(onRejected)).then(
         derived.resolve,
-        derived.reject,
+        derived.#reject,
       );
     } else {
       subscribers.push(() => derived.isAbandoned);
-      this.#subscribe(onFulfilled, onRejected).then(derived.resolve, derived.reject);
+      this.#subscribe(onFulfilled, onRejected).then(derived.resolve, derived.#reject);
     }
     return derived;
+  }
+
+  reject(error: unknown): void {
+    this.#reject(error);
   }
 
   /** Rejects without an `unhandledRejection`, which would terminate the worker if the handler awaits it later. */
   rejectQuietly(error: unknown): void {
     void this.#subscribe(undefined, () => undefined);
-    this.reject(error);
+    this.#reject(error);
   }
 
   /** The native `then` also reads `constructor`. */

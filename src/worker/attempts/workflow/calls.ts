@@ -146,6 +146,6 @@ function guarded(call: () => Promise<unknown>): Promise<never> {
   try {
     return call() as Promise<never>;
   } catch (error) {
-    return Promise.reject(error as Error);
+    return Promise.reject(error);
   }
 }

@@ -20,7 +20,7 @@ export class Each<Item> extends Operation {
     const remaining = [...items].entries();
     const work = async (): Promise<void> => {
       for (const [index, [key, item]] of remaining) {
-        if (!this.run.isActive || this.isDropped) return;
+        if (this.run.isEnding || this.isDropped || !this.run.open.has(this)) return;
         await this.#processItem(key, item, index);
       }
     };

@@ -102,6 +102,11 @@ export abstract class Operation {
     else this.run.turns.startLater(this);
   }
 
+  /** The task had passed this point before the call was first made. */
+  markInserted(): void {
+    this.isInserted = true;
+  }
+
   /** Called once no recorded outcome is left to deliver, unless it has one itself. */
   start(): void {}
 
@@ -188,6 +193,7 @@ export abstract class Operation {
 
 /** A step or an invocation. */
 export abstract class Effect extends Operation {
+  followsUndo = false;
   /** Its result, as JSON text. */
   result: string | undefined;
 
@@ -202,10 +208,20 @@ export abstract class Effect extends Operation {
 
   override admit(): void {
     super.admit();
-    const { run, recorded, reversal } = this;
-    run.hasUndos ||= reversal === Reversal.UNDO;
+    const { run, recorded } = this;
+    this.followsUndo = run.hasReachedUndo;
+    run.hasReachedUndo ||= this.reversal === Reversal.UNDO;
+    run.hasUndos ||= run.hasReachedUndo;
+    if (recorded?.isInserted === true) this.markInserted();
     run.rollback?.collect(this);
-    if (recorded !== undefined && recorded.reversal !== reversal) this.record(FactType.DECLARED);
+    if (recorded !== undefined && recorded.reversal !== this.reversal)
+      this.record(FactType.DECLARED);
+  }
+
+  /** It runs late, but a rollback need not stop at a call that the code places before every undo. */
+  override markInserted(): void {
+    super.markInserted();
+    if (this.reversal === Reversal.UNSPECIFIED && !this.followsUndo) this.reversal = Reversal.NONE;
   }
 
   protected override onFinished(outcome: Outcome): void {

@@ -12,6 +12,7 @@ import { TaskSnoozed } from "../handler.js";
 import { parseResult } from "./arguments.js";
 import type { Effect, Operation, Thrown } from "./operation.js";
 import type { Run } from "./run.js";
+import type { StepFunction } from "./step-try.js";
 import { Undo } from "./step.js";
 
 export class Rollback {
@@ -89,12 +90,11 @@ export class Rollback {
     else if (run.host.shouldYield()) run.snooze(0);
     else {
       const result = effect.result ?? effect.recorded?.value;
-      const onFinished = (hasFailed: boolean): void => void (hasFailed && (this.#plan = undefined));
-      new Undo(
-        effect,
-        async (step) => void (await undo(parseResult(result), step)),
-        onFinished,
-      ).start();
+      // Its result is not stored, so it cannot be too large.
+      const fn: StepFunction = async (step) => {
+        await undo(parseResult(result), step);
+      };
+      new Undo(effect, fn, () => (this.#plan = undefined)).start();
     }
   }
 

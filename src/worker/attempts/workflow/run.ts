@@ -56,7 +56,9 @@ export class Run {
   options: WorkflowOptions | undefined;
   defaults: StepDefaults;
   rollback: Rollback | undefined;
+  /** Whether the task has a call with an undo, and whether this run has made one. */
   hasUndos = false;
+  hasReachedUndo = false;
   stepCount = 0;
   /** Set if the handler has looked at something that a replayed error lacks. */
   loss: string | undefined;
@@ -71,14 +73,15 @@ export class Run {
   #ending: Ending | undefined;
   #stopFact: readonly [Fact, string] | undefined;
   #hasEnded = false;
-  /** It was suspended because all its code was waiting, so any sign of life proves that wrong. */
+  /** It was suspended because all its code seemed to be waiting. */
   #mustStayIdle = false;
+  readonly #onAbort = (): void => void this.#abort();
 
   constructor(readonly host: RunHost) {
     this.ledger = new Ledger(host.store, () => this.turns.schedule());
     this.defaults = host.defaults;
     this.#isLoaded = !host.isResumed;
-    host.store.signal.addEventListener("abort", () => void this.#abort(), { once: true });
+    host.store.signal.addEventListener("abort", this.#onAbort);
   }
 
   /** The scope of the calling code. */
@@ -106,6 +109,10 @@ export class Run {
     const { scope } = this;
     if (scope.step !== undefined) return false;
     return this.rollback !== undefined || scope.isBeforePosition || this.turns.hasRecorded;
+  }
+
+  get isStopped(): boolean {
+    return this.#ending?.kind === "failed" && this.#ending.error instanceof TaskStoppedError;
   }
 
   get isBusy(): boolean {
@@ -171,19 +178,19 @@ export class Run {
     const { signal } = this.host.store;
     operation.isFromMiddleware = this.host.isMiddleware?.() === true;
     if (signal.aborted) operation.promise.rejectQuietly(signal.reason);
-    else if (!this.isActive && !operation.isFromMiddleware) this.noteStray();
-    else if (!this.isActive) void (this.#hasEnded && this.host.onMiddlewareCall?.());
-    else if (this.rollback?.isUndoing !== true) {
+    else if (this.isActive && this.rollback?.isUndoing !== true) {
       this.open.add(operation);
       operation.scope.add(operation);
       this.turns.add(operation);
-    }
+    } else if (!operation.isFromMiddleware) this.noteStray();
+    else if (this.#hasEnded) this.host.onMiddlewareCall?.();
     return operation.promise;
   }
 
   /** The attempt is over. */
   close(): void {
     this.#hasEnded = this.#isWindingDown = true;
+    this.host.store.signal.removeEventListener("abort", this.#onAbort);
     this.waits.clear();
   }
 
@@ -232,6 +239,7 @@ export class Run {
     return true;
   }
 
+  /** The handler has shown a sign of life. That stops the task if the run was suspended as idle. */
   noteStray(): void {
     if (!this.#mustStayIdle) return;
     this.#mustStayIdle = false;
@@ -299,6 +307,7 @@ export class Run {
     this.#end({ kind: "failed", error });
   }
 
+  /** Stops the task as the mesh demands. */
   obey({ kind, name, reason, isRecorded }: Stop): void {
     this.stop(isRecorded ? undefined : factOf({ type: FactType.STOPPED, kind, name }), reason);
   }
@@ -327,6 +336,7 @@ export class Run {
     this.host.onEnded(ending);
   }
 
+  /** Drops the calls that the handler has left open, once their running tries have finished. */
   async #finish({ thrown, isOutermost, resolve }: Settled): Promise<void> {
     const dropped = [...this.open].filter((one) => isOutermost || !one.isFromMiddleware);
     for (const operation of dropped) {

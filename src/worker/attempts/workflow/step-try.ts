@@ -84,7 +84,8 @@ export class StepTry {
   /** The try does not finish before this work, so that a call that the function has not awaited is not lost. */
   include<Value>(work: Promise<Value>): Promise<Value> {
     this.#work.push(work);
-    return work;
+    // The caller's own promise, so that a rejection which it ignores is still reported.
+    return work.then();
   }
 
   abort(reason: unknown): void {

@@ -99,6 +99,7 @@ abstract class Retried extends Effect {
     if (isAnnounced) this.record(FactType.STARTED, { key: this.#keyOf() });
     if (!run.ledger.isDurable) await run.ledger.durable;
     if (run.ledger.isBroken || run.host.store.signal.aborted) return false;
+    const { signal } = run.host.store;
     const stepTry = new StepTry(this, `${this.#keyName}/`, policy.timeoutMs, () => this.#keyOf());
     const startedAtMs = monotonicMs();
     const durationMs = (): number => Math.round(monotonicMs() - startedAtMs);
@@ -110,7 +111,7 @@ abstract class Retried extends Effect {
       if (!stepTry.isDiscarded) this.#succeed(value, durationMs());
       return false;
     } catch (error) {
-      const wasAborted = run.host.store.signal.aborted || (this.wasAbandoned && !isAnnounced);
+      const wasAborted = signal.aborted || (this.wasAbandoned && !isAnnounced);
       return !stepTry.isDiscarded && !wasAborted && this.#fail(stepTry, error, durationMs());
     } finally {
       this.#try = undefined;
@@ -226,13 +227,13 @@ export class NestedStep extends Retried {
 }
 
 export class Undo extends Retried {
-  readonly #onFinished: (hasFailed: boolean) => void;
+  readonly #onFailed: () => void;
 
-  constructor(effect: Effect, fn: StepFunction, onFinished: (hasFailed: boolean) => void) {
+  constructor(effect: Effect, fn: StepFunction, onFailed: () => void) {
     super(effect.scope, CallKind.UNDO, fn, { ...effect.policy, reversal: Reversal.UNSPECIFIED });
     this.name = effect.name;
     this.recorded = this.run.ledger.find(this.kind, this.name);
-    this.#onFinished = onFinished;
+    this.#onFailed = onFailed;
   }
 
   override start(): void {
@@ -242,7 +243,7 @@ export class Undo extends Retried {
 
   protected override onFinished({ status }: Outcome): void {
     this.run.open.delete(this);
-    this.#onFinished(status === CallStatus.FAILED);
+    if (status === CallStatus.FAILED) this.#onFailed();
   }
 }
 

@@ -136,7 +136,7 @@ export class Turns {
   }
 
   #deliver(operation: Operation, settle: () => void): void {
-    if (this.#run.isActive && !operation.isDropped) {
+    if (!this.#run.isEnding && !operation.isDropped) {
       this.number += 1;
       this.#run.remove(operation);
       operation.scope.turn = currentTurn();
@@ -152,7 +152,8 @@ export class Turns {
     this.#unstarted = [];
     for (const operation of operations) {
       if (!run.isActive || operation.isDropped) continue;
-      operation.isInserted = operation.recorded?.isInserted ?? operation.scope.isBeforePosition;
+      if (operation.recorded?.isInserted ?? operation.scope.isBeforePosition)
+        operation.markInserted();
       if (run.rollback?.mayStart(operation) === false) continue;
       if (operation.isInserted && operation.recorded === undefined) this.#startInserted(operation);
       else operation.start();

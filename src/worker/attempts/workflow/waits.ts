@@ -147,11 +147,8 @@ export class Waits {
       this.#refreshAtMs ??= monotonicMs() + REFRESH_INTERVAL_MS;
       delayMs = Math.min(delayMs, Math.max(0, this.#refreshAtMs - monotonicMs()));
     }
-    if (delayMs < Infinity)
-      this.#stopTimer = startTimer(
-        delayMs,
-        () => void (isRemote ? this.#refresh() : this.recheck()),
-      );
+    const onTimer = isRemote ? () => void this.#refresh() : () => this.recheck();
+    if (delayMs < Infinity) this.#stopTimer = startTimer(delayMs, onTimer);
   }
 
   async #refresh(): Promise<void> {

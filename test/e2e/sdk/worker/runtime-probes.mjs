@@ -1,46 +1,41 @@
 // Runs a worker and a client on the current runtime, and prints the outcome of each probe as JSON.
 // Arguments: a unique prefix for task types, and the connection options as JSON.
 import { once } from "node:events";
-import { setTimeout as importedTimeout } from "node:timers";
-import { scheduler, setInterval as ticks, setTimeout as delay } from "node:timers/promises";
-import { promisify } from "node:util";
+import { setTimeout as delay } from "node:timers/promises";
 import { createClient } from "taskmesh/client";
 import { createWorker, runHandler, workflow } from "taskmesh/worker";
 
 const [prefix, connectionJson] = process.argv.slice(2);
 const connection = JSON.parse(connectionJson);
-const TIMER_MS = 200;
-const promisified = promisify(setTimeout);
 
-const TIMERS = {
-  setTimeout: (fire) => setTimeout(() => fire(), TIMER_MS),
-  setInterval: (fire) => setInterval(() => fire(), TIMER_MS).unref(),
-  imported: (fire) => importedTimeout(fire, TIMER_MS),
-  promise: (fire) => delay(TIMER_MS).then(fire),
-  promisified: (fire) => promisified(TIMER_MS).then(fire),
-  scheduler: (fire) => scheduler.wait(TIMER_MS).then(fire),
-  iterator: async (fire) => {
-    for await (const _ of ticks(TIMER_MS)) break;
-    fire();
-  },
-  signal: (fire) => AbortSignal.timeout(TIMER_MS).addEventListener("abort", fire),
-  sleep: (fire) => (globalThis.Bun?.sleep ?? delay)(TIMER_MS).then(fire),
-};
-
-/** The retry replays the race. It avoids `Promise.race`, which would keep its winner even against an unseen timer. */
-const race = workflow(async ({ data: timer }, ctx) => {
-  let finish;
-  const finished = new Promise((resolve) => (finish = resolve));
-  let slow = Promise.resolve();
-  const winner = await new Promise((resolve) => {
-    TIMERS[timer](() => resolve("timer"));
-    slow = ctx.step("slow", () => finished).then(resolve);
-  });
-  await ctx.step(winner, () => finish("step"));
-  await slow;
-  if (ctx.attempt === 1) throw new Error("replay");
-  return winner;
+/** Depends on how the runtime's combinators and `await` subscribe to a promise. */
+const race = workflow(async (_, ctx) => {
+  const winners = [];
+  for (const combine of [Promise.race, Promise.any]) {
+    const lost = ctx.sleep("lost", 1_000).then(() => "revived");
+    winners.push(
+      await combine.call(Promise, [
+        ctx.waitForEvent("never"),
+        lost,
+        ctx.step("quick", () => "step"),
+      ]),
+    );
+    winners.push(await lost);
+  }
+  return winners;
 });
+
+/** Depends on when the runtime's microtasks have drained. */
+const marked = async (_, ctx) => {
+  await ctx.each("items", [1, 2], { key: (n) => n, concurrency: 2 }, (n) =>
+    delay(n).then(() => ctx.step("a", () => n)),
+  );
+  for (const name of ["before", "before", "after", "after"]) {
+    for (let hops = 0; hops < 100; hops += 1) await undefined;
+    if (name === "after") await delay(1);
+    await ctx.step(name, () => 1);
+  }
+};
 
 const order = workflow(async (_, ctx) => {
   const parts = await Promise.all([1, 2].map((n) => ctx.step(`part-${n}`, () => n)));
@@ -52,6 +47,7 @@ const handlers = {
   [`${prefix}-echo`]: ({ data }) => data,
   [`${prefix}-hang`]: (_, ctx) => once(ctx.signal, "abort"),
   [`${prefix}-race`]: race,
+  [`${prefix}-marked`]: marked,
   [`${prefix}-order`]: order,
 };
 
@@ -69,15 +65,13 @@ async function run(type, data, options) {
   return task.result().catch((error) => error.message);
 }
 
-const winners = await Promise.all(
-  Object.keys(TIMERS).map(async (name) => [name, await run("race", name)]),
-);
 const outcomes = {
   echoes: await Promise.all(Array.from({ length: 50 }, (_, n) => run("echo", n))),
   timeout: await run("hang", null, { timeoutMs: 50, maxAttempts: 1 }),
   order: await run("order", null),
   simulatedOrder: await runHandler(order, null),
-  changedWinners: winners.filter(([, winner]) => winner !== "timer"),
+  race: await run("race", null),
+  marked: await run("marked", null),
 };
 await worker.stop();
 await client.close();

@@ -43,7 +43,8 @@ test.for([["bun"], ["deno", "run", "--allow-all", "--no-lock"]] as const)(
       timeout: expect.stringContaining("did not finish within 50 ms") as unknown,
       order: [1, 2],
       simulatedOrder: [1, 2],
-      changedWinners: [],
+      race: ["step", "revived", "step", "revived"],
+      marked: expect.stringContaining('the name "after" is repeated') as unknown,
     });
     expect((await run(COMMAND, "up", "--temporary")).stderr).toContain("nodes need Node.js");
   },

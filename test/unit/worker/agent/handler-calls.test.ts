@@ -1,17 +1,19 @@
-// Tests handlers' calls to the mesh. They are retried automatically and are identical in every attempt.
-import { isValid as isUlid, ulid } from "ulid";
+// Tests handlers' calls to the mesh. They are retried automatically.
+import { ulid } from "ulid";
 import { describe, expect, test } from "vitest";
 import { Task, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../../../src/gen/mesh/v1/task_service.js";
+import { SyncWorkflowResponse } from "../../../../src/gen/mesh/v1/workflow.js";
 import { HandlerCalls, type MeshAccess } from "../../../../src/worker/agent/handler-calls.js";
 import { QueueError } from "../../../../src/contract/errors.js";
-import { type ChildRequest, shortDigest } from "../../../../src/worker/attempts/mesh-requests.js";
+import type { ChildRequest } from "../../../../src/worker/attempts/mesh-requests.js";
 import { assignmentOf, NO_ACCESS } from "../../../support/worker/support.js";
 
 const NO_TASK = Task.decode(new Uint8Array());
 const liveSignal = (): AbortSignal => new AbortController().signal;
 const child = (overrides: Partial<ChildRequest> = {}): ChildRequest => ({
-  ...{ kind: "submit", type: "resize", dataJson: "1", optionsJson: "{}", child: "#1" },
+  ...{ kind: "submit", type: "resize", dataJson: "1", optionsJson: "{}" },
+  ...{ id: ulid(), key: undefined, origin: { scope: "", digest: "d", isKeyed: false } },
   ...overrides,
 });
 
@@ -28,26 +30,6 @@ function fakeMesh(...rejections: QueueError[]) {
 }
 
 describe("a child", () => {
-  test("has the same id in every attempt, distinct from its siblings and other parents' children", async () => {
-    const { submitted, calls } = fakeMesh();
-    const parent = ulid();
-
-    for (const fence of [5, 9]) {
-      await calls.handle(assignmentOf("p", { taskId: parent, fence }), child(), liveSignal());
-    }
-    const others = [child({ child: "#2" }), child({ child: "key 1" }), child({ type: "crop" })];
-    for (const other of others) {
-      await calls.handle(assignmentOf("p", { taskId: parent }), other, liveSignal());
-    }
-    await calls.handle(assignmentOf("p", { taskId: ulid() }), child(), liveSignal());
-
-    const ids = submitted.map(({ id }) => id);
-    expect(ids[0]).toBe(ids[1]);
-    expect(new Set(ids).size).toBe(5);
-    expect(ids.every((id) => isUlid(id))).toBe(true);
-    expect(submitted[0]).toMatchObject({ parent, type: "resize", data: "1" });
-  });
-
   test("is traced under its parent's attempt and keeps its options", async () => {
     const { submitted, calls } = fakeMesh();
     const traceId = "0af7651916cd43dd8448eb211c80319c";
@@ -101,36 +83,6 @@ describe("a child", () => {
     expect(submitted).toHaveLength(2);
     expect(response).toEqual({ kind: "submitted", id: submitted[0]?.id });
     expect(submitted[1]?.id).toBe(submitted[0]?.id);
-  });
-
-  test("is looked up by its identity, and counts as missing if it cannot be read", async () => {
-    const outcomes = [
-      { ...NO_TASK, data: "1", createdAtMs: 7 },
-      { ...NO_TASK, payloadHidden: true },
-      new QueueError("not_found", "no such task"),
-      new QueueError("forbidden", "no right"),
-    ];
-    const ids: string[] = [];
-    const get: MeshAccess["get"] = ({ id }) => {
-      const outcome = outcomes[ids.push(id) - 1] ?? NO_TASK;
-      return outcome instanceof Error ? Promise.reject(outcome) : Promise.resolve(outcome);
-    };
-    const calls = new HandlerCalls({ ...NO_ACCESS, get });
-    const parent = assignmentOf("p", { taskId: ulid() });
-    const request = {
-      kind: "existing",
-      type: "resize",
-      children: ["#1", "#2", "#3", "#4"],
-    } as const;
-
-    expect(await calls.handle(parent, request, liveSignal())).toEqual({
-      kind: "existing",
-      children: [{ digest: shortDigest("1"), createdAtMs: 7 }, null, null, null],
-    });
-    expect(await calls.handle(parent, child({ exists: true }), liveSignal())).toHaveProperty(
-      "id",
-      ids[0],
-    );
   });
 
   test("that finished and was removed is not created again", async () => {
@@ -191,22 +143,25 @@ test("results are in the order of the after option, are limited to 64 MiB and ma
   expect(new Set(minIndexes)).toEqual(new Set([8]));
 });
 
-test("a retry restarts its own dead child, but not a task that it only shares", async () => {
-  const task = assignmentOf("p");
-  const retried: string[] = [];
+test("a journal is read in all its pages, and the first read shows that the mesh stores journals", async () => {
+  const page = SyncWorkflowResponse.decode(new Uint8Array());
   const calls = new HandlerCalls({
     ...NO_ACCESS,
-    get: ({ id }) =>
+    syncWorkflow: ({ cursor }) =>
       Promise.resolve({
-        ...NO_TASK,
-        status: TaskStatus.DEAD,
-        parent: id === "own" ? task.taskId : "",
+        ...page,
+        events: [{ slot: cursor, name: "e", value: "", atMs: 0 }],
+        ...(cursor === "" && { nextCursor: "2", nowMs: 7 }),
       }),
-    retry: ({ id }) => Promise.resolve(retried.push(id)),
   });
+  expect(calls.hasJournals).toBe(false);
 
-  for (const id of ["own", "shared"])
-    await calls.handle(task, { kind: "resume", id }, liveSignal());
+  const response = await calls.handle(
+    assignmentOf("p"),
+    { kind: "sync", isRefresh: false },
+    liveSignal(),
+  );
 
-  expect(retried).toEqual(["own"]);
+  expect(response).toMatchObject({ state: { nowMs: 7, events: [{ slot: "" }, { slot: "2" }] } });
+  expect(calls.hasJournals).toBe(true);
 });

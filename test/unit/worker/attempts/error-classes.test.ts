@@ -1,19 +1,27 @@
 import { beforeEach, expect, test } from "vitest";
 import { StepTimeoutError } from "../../../../src/worker/attempts/handler.js";
+import { registerErrors } from "../../../../src/worker/attempts/workflow/error-classes.js";
 import {
-  LOST_CLASS,
-  registerErrors,
   restoreError,
   serializeError,
-} from "../../../../src/worker/attempts/steps/step-errors.js";
+} from "../../../../src/worker/attempts/workflow/stored-errors.js";
 
 type Class = new () => Error;
 
 const registry = Reflect.get(globalThis, Symbol.for("taskmesh.errorClasses")) as Map<string, Class>;
 const classNamed = (value: string, base: Class = Error): Class =>
   Object.defineProperty(class extends base {}, "name", { value });
+const LOST_CLASS = expect.stringContaining("has lost its class") as unknown;
+
+/** `loss` tests the copy's class, as a handler would, and returns what that has reported. */
+function copyOf(json: string) {
+  let loss: string | undefined;
+  const error = restoreError(json, (found) => (loss = found));
+  return { error, loss: () => error instanceof RangeError || loss };
+}
+
 const restore = (classes: string, name = "Error") =>
-  restoreError(JSON.stringify({ name, message: "", "taskmesh:class": classes }));
+  copyOf(JSON.stringify({ name, message: "", "taskmesh:class": classes }));
 
 beforeEach(() => registry.clear());
 
@@ -34,7 +42,7 @@ test("keys tell apart the classes of two libraries, which keep their own names",
   registerErrors({ MailError, PayError, FormerName: PayError });
 
   for (const type of [MailError, PayError]) {
-    expect(restoreError(serializeError(new type())).error).toBeInstanceOf(type);
+    expect(copyOf(serializeError(new type())).error).toBeInstanceOf(type);
     expect(type.name).toBe("ApiError");
   }
   expect(restore("FormerName,Error").error).toBeInstanceOf(PayError);
@@ -46,11 +54,11 @@ test("an unregistered subclass is not taken for another class with its minified 
 
   for (const name of ["e", "t"]) {
     const thrown = Object.assign(new (classNamed(name, Declined))(), { name: "Declined" });
-    const { error, loss } = restoreError(serializeError(thrown));
+    const { error, loss } = copyOf(serializeError(thrown));
     expect(error).toBeInstanceOf(Declined);
-    expect(loss()).toBe(LOST_CLASS);
+    expect(loss()).toEqual(LOST_CLASS);
   }
-  expect(restoreError(serializeError(new Other())).error).toBeInstanceOf(Other);
+  expect(copyOf(serializeError(new Other())).error).toBeInstanceOf(Other);
 });
 
 test("an error that was stored under a minified name is restored by its own name", () => {
@@ -60,8 +68,8 @@ test("an error that was stored under a minified name is restored by its own name
   expect(restore("e,Error", "Declined").error).toBeInstanceOf(Declined);
   expect(restore("?,Error", "Declined").error).toBeInstanceOf(Declined);
   expect(restore("Xe,Error", "StepTimeoutError").error).toBeInstanceOf(StepTimeoutError);
-  expect(restore("t,e,Error", "Declined").loss()).toBe(LOST_CLASS);
-  expect(restore("n,Error", "n").loss()).toBe(LOST_CLASS);
+  expect(restore("t,e,Error", "Declined").loss()).toEqual(LOST_CLASS);
+  expect(restore("n,Error", "n").loss()).toEqual(LOST_CLASS);
 });
 
 test("a class without a key is rejected with the rewrite", () => {

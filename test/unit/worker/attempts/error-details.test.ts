@@ -6,7 +6,10 @@ import {
   MAX_WRAPPED_ERRORS,
   MAX_WRAPPED_MESSAGE_LENGTH,
 } from "../../../../src/worker/attempts/outcome.js";
-import { restoreError, serializeError } from "../../../../src/worker/attempts/steps/step-errors.js";
+import {
+  restoreError,
+  serializeError,
+} from "../../../../src/worker/attempts/workflow/stored-errors.js";
 
 const { CAUSE, MEMBER } = ErrorRelation;
 
@@ -49,7 +52,7 @@ test("an empty message is filled from the members, but not in a step's replayed 
   const error = new AggregateError([new Error("one"), new Error("two")]);
 
   expect(failureOf(error).error.message).toBe("one; two");
-  expect(restoreError(serializeError(error)).error).toMatchObject({ message: "" });
+  expect(restoreError(serializeError(error), () => undefined)).toMatchObject({ message: "" });
 });
 
 test("a cycle lists each error once", () => {

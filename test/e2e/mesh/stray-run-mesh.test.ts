@@ -1,5 +1,4 @@
-// A suspended run in an application's thread resumes its task through the mesh.
-import type { Worker as Thread } from "node:worker_threads";
+// A suspended run in an application's thread that continues stops its task through the mesh.
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { createWorker } from "taskmesh/worker";
 import type { TaskView } from "../../support/mesh-http.js";
@@ -13,13 +12,9 @@ beforeAll(async () => {
 });
 afterAll(() => mesh.close());
 
-test.each([
-  ["its connection thread is running", false],
-  ["its connection thread has exited", true],
-])("a suspended run wakes its task when %s", async (_when, exits) => {
-  const type = `races-${exits}`;
+test("a suspended run that wins a race against its wait stops its task", async () => {
+  const type = "races";
   const io = deferred<string>();
-  const thread = new Promise<Thread>((resolve) => process.once("worker", resolve));
   const worker = createWorker({
     nodes: mesh.addressOf("n1"),
     stopOnSignals: false,
@@ -36,11 +31,13 @@ test.each([
     // On a starved machine, the worker may lose its lease once before the task suspends.
     .toContainEqual(expect.objectContaining({ outcome: "suspended" }));
 
-  if (exits) await (await thread).terminate();
   io.resolve("read");
 
   expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
-    status: "completed",
-    result: "read",
+    status: "dead",
+    stopped: true,
+    error: {
+      message: expect.stringContaining("continued while its task was suspended") as unknown,
+    },
   });
 });
