@@ -432,7 +432,7 @@ test.each([1, 10])(
 
 test.for([
   [["b", "a", "c"], "completed", 3],
-  [["x", "a", "b"], "completed", 3],
+  [["x", "a", "b"], "dead", 2],
   [["x", "a"], "dead", 2],
 ] as const)("a retry that submits %j instead of a and b is %s", async ([names, status, total]) => {
   const data = [["a", "b"], names];
@@ -442,7 +442,7 @@ test.for([
 
   expect(parent.status).toBe(status);
   expect((await resultsOf(id, "of=children")).results).toHaveLength(total);
-  if (status === "dead") expect(parent).toHaveProperty("error.name", "ReplayDivergedError");
+  if (status === "dead") expect(parent).toHaveProperty("error.name", "TaskStoppedError");
   else {
     const children = await Promise.all((parent.result as string[]).map(readTask));
     expect(children.map((child) => child.data)).toEqual(names);

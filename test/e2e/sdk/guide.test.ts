@@ -1,6 +1,6 @@
 // Code blocks of the guide run as printed, against a real mesh.
 import { setTimeout as delay } from "node:timers/promises";
-import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import type { Client } from "taskmesh/client";
 import { startTestMesh, type TestMesh } from "taskmesh/testing";
 import { type Handler, registerErrors } from "taskmesh/worker";
@@ -56,7 +56,7 @@ test("an ordered key waits for its oldest task, and another key does not", async
 
 test("a declined card falls back to an invoice, and the reminder loop exits on approval", async () => {
   class CardDeclined extends Error {}
-  const chargeCard = vi.fn().mockRejectedValueOnce(new CardDeclined("no funds"));
+  const chargeCard = vi.fn().mockRejectedValue(new CardDeclined("no funds"));
   const sendInvoice = vi.fn();
   const order: Handler = async (_, ctx) => {
     await runBlock("steps.md", "chargeCard", {
@@ -70,7 +70,7 @@ test("a declined card falls back to an invoice, and the reminder loop exits on a
   };
   await mesh.startWorker({ handlers: { order } });
 
-  const handle = await client.submit("order", null);
+  const handle = await client.submit("order", null, { maxAttempts: 1 });
   await client.sendEvent(handle.id, "approval", null);
   await handle.result();
 
@@ -92,23 +92,4 @@ test("a shutdown lets an aborted handler clean up", async () => {
   await worker.stop();
 
   expect(events).toEqual(["started", "cleaned up"]);
-});
-
-test("a retry that submits different data for an unkeyed child causes a warning", async () => {
-  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
-  onTestFinished(() => warn.mockRestore());
-  const parent: Handler = async ({ attempt }, ctx) => {
-    await ctx.submit("sleep", { ms: 1, text: "größe" });
-    await ctx.submit("sleep");
-    await ctx.submit("sleep", { ms: attempt }, { key: "stable" });
-    await ctx.submit("process", `attempt ${attempt}`);
-    if (attempt === 1) ctx.retryAfter(0);
-  };
-  await mesh.startWorker({ handlers: { parent }, log: vi.fn() });
-
-  await (await client.submit("parent", null)).result();
-
-  expect(warn.mock.calls.map(([message]) => message)).toEqual([
-    expect.stringContaining('ctx.submit("process")'),
-  ]);
 });

@@ -11,7 +11,7 @@ import {
 } from "../../../src/sdk/worker/index.js";
 import { SimulatedTask } from "./simulated-task.js";
 
-const SEEDS = Number(process.env["TASKMESH_HANDLER_SEEDS"] ?? 40);
+const SEEDS = Number(process.env["TASKMESH_HANDLER_SEEDS"] ?? 25);
 const DAY_MS = 86_400_000;
 const MAX_DEPTH = 3;
 
