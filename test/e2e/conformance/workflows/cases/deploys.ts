@@ -198,6 +198,13 @@ export const DEPLOYS: Cases = {
     log: ["insure", "a", "undo insure"],
     outcome: dead(/rejected/),
   },
+  "nor does one that was added between a rollback and its retry": {
+    main: [INSURE, die("rejected")],
+    deploys: [{ main: [A, INSURE, die("rejected")] }],
+    script: [ends(dead(/rejected/)), DEPLOY, RETRY],
+    log: ["insure", "undo insure", "(dead)", "a", "insure", "undo insure"],
+    outcome: dead(/rejected/),
+  },
   "an ordinary step that was added after an undo stops a rollback": {
     main: [INSURE, event("go")],
     deploys: [{ main: [INSURE, A, event("go"), sleep("nap", 10), die("rejected")] }],
