@@ -44,6 +44,7 @@ export interface Case {
     readonly maxAttempts?: number;
     readonly backoffMs?: number;
     readonly deadlineMs?: number;
+    readonly timeoutMs?: number;
   };
   readonly script?: readonly Action[];
   /**

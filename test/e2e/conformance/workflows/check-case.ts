@@ -6,9 +6,9 @@ import { matcherOf, outcomeOf, Run, type Target } from "./run.js";
 
 /** The instructions that an interpreter lacks. */
 const MISSING: Record<Sdk, readonly Instruction["op"][]> = {
-  typescript: ["waitFor"],
+  typescript: ["taskGroup", "waitFor"],
   "python-async": [],
-  "python-blocking": ["all", "race", "start", "timer", "waitFor"],
+  "python-blocking": ["all", "race", "start", "timer", "taskGroup", "waitFor"],
 };
 
 export function canRun(sdk: Sdk, kind: HandlerKind, spec: Case): boolean {

@@ -26,6 +26,9 @@ export interface StepOptions extends Declaration {
 interface ChildOptions {
   readonly item?: string;
   readonly key?: string;
+  /** It applies within the case. */
+  readonly uniqueKey?: string;
+  readonly delayMs?: number;
 }
 
 /** `offsetMs` after `origin`, which is in milliseconds since the epoch. */
@@ -70,6 +73,7 @@ export type Instruction =
   // Keeps a promise or an asyncio task, and awaits it.
   | { op: "start"; name: string; body: Program }
   | { op: "join"; name: string }
+  | { op: "taskGroup"; branches: readonly Program[] }
   // `asyncio.wait_for`. Its value is null after the timeout.
   | { op: "waitFor"; ms: number; body: Program };
 

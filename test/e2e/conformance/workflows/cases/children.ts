@@ -175,6 +175,22 @@ export const CHILD_CASES: Cases = {
     log: ["charge", "(dead)"],
     outcome: completed("yes"),
   },
+  "an invocation returns the result of a shared child, also in a replay": {
+    main: [
+      invoke("other"),
+      step("ask"),
+      set("paid", invoke("pay", { uniqueKey: "u" })),
+      sleep("nap", 10),
+      value("{paid}"),
+    ],
+    children: {
+      other: [submit("pay", { uniqueKey: "u" }), value(null)],
+      pay: [event("go"), step("charge")],
+    },
+    script: [requested("ask"), waiting("children"), inChild("pay", send("go"))],
+    log: ["ask", "charge"],
+    outcome: completed("charge@1"),
+  },
   "a wait lists the outcomes in the order of submission": {
     main: [mail("a"), mail("b"), { op: "children", listsStatuses: true }],
     faults: { "mail a": ["decline"] },

@@ -32,6 +32,7 @@ import {
   invoke,
   list,
   loop,
+  parallel,
   patched,
   type Program,
   set,
@@ -54,6 +55,7 @@ function redeployed(before: Program, after: Program, remedy: Action[] = []) {
 }
 
 const [A, B] = [step("a"), step("b")];
+const SEND = step("send", { does: "send {item}" });
 const INSURE = undoable("insure");
 const GUARDED = when(patched("insurance"), true, INSURE);
 const INSERTED = stopped(/insure.*patched.*taskmesh resolve/s);
@@ -88,6 +90,14 @@ export const DEPLOYS: Cases = {
   "parallel steps can become sequential": {
     ...redeployed(all(A, B), [B, A]),
     log: [["a", "b"], "ship"],
+  },
+  "parallel branches that share a name do not swap it after a deploy": {
+    ...redeployed(
+      parallel(list("a", "b"), SEND),
+      parallel(list("a", "b"), [when(value("{item}"), "a", sleep("nap", 2_000), A), SEND]),
+    ),
+    log: [["send a", "send b"], "a"],
+    outcome: stopped(/send.*each/s),
   },
   "an added sleep runs": {
     ...redeployed(A, [A, sleep("nap", 10)]),
@@ -243,10 +253,7 @@ export const DEPLOYS: Cases = {
   },
   "Python stops if a deploy shifts the arguments of a repeated name": {
     only: PYTHON_SDKS,
-    ...redeployed(
-      loop(list("a", "b"), step("send", { does: "send {item}" })),
-      loop(list("new", "a", "b"), step("send", { does: "send {item}" })),
-    ),
+    ...redeployed(loop(list("a", "b"), SEND), loop(list("new", "a", "b"), SEND)),
     log: ["send a", "send b"],
     outcome: stopped(/send/),
   },

@@ -35,6 +35,7 @@ import {
   list,
   mail,
   NOW,
+  parallel,
   read,
   RETHROW,
   set,
@@ -228,6 +229,20 @@ export const RETRIES: Cases = {
       ...["quote", "charge", "receipt", "ship (declined)", "undo charge", "(dead)"],
       ...["charge", "ship (declined)", "undo charge", "(dead)", "charge", "ship"],
     ],
+  },
+  "parallel branches that share a name do not swap it after a rollback": {
+    main: parallel(list("a", "b"), [
+      undoable("charge {item}", {
+        does: [when(read("slow {item}"), true, { op: "timer", ms: 2_000 }), call("charge {item}")],
+      }),
+      harmless("send", { does: "send {item}" }),
+    ]),
+    world: { "slow b": true },
+    faults: { "send b": ["decline"] },
+    script: [ends(dead(/send b/)), change("slow a", true), change("slow b", false), RETRY],
+    log: ["send a", "send b (declined)", "(dead)"],
+    optional: ["charge a", "charge b", "undo charge a", "undo charge b"],
+    outcome: stopped(/send.*each/s),
   },
   "a failed step keeps its key through a rollback": {
     main: [undoable("charge"), harmless("receipt", { maxAttempts: 1 })],

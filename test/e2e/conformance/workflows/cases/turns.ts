@@ -56,6 +56,11 @@ export const TURNS: Cases = {
     log: ["send a"],
     outcome: BREAKS_RULE,
   },
+  "a name can be repeated after an await in a wrapper around the workflow": {
+    main: invoke("wrapped"),
+    children: { wrapped: [SEND_BOTH, sleep("nap", 10)] },
+    log: ["send a", "send b"],
+  },
   "ctx.now does not hide another await": {
     only: ASYNC_SDKS,
     main: [IO, NOW, SEND_BOTH],

@@ -95,6 +95,10 @@ class AsyncInterpreter(Interpreter):
                     await self.evaluate(op.get("finally", []), local)
             case "all":
                 return await asyncio.gather(*(self.evaluate(one, local) for one in op["branches"]))
+            case "taskGroup":
+                async with asyncio.TaskGroup() as group:
+                    tasks = [group.create_task(self.evaluate(one, local)) for one in op["branches"]]
+                return [task.result() for task in tasks]
             case "race":
                 return await self._race(op["branches"], local)
             case "start":

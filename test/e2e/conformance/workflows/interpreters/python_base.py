@@ -91,12 +91,18 @@ class Interpreter(ABC):
         options = self._declaration_of(op, local)
         if "key" in op:
             options["key"] = self.fill(op["key"], local)
+        if "uniqueKey" in op:
+            options["unique_key"] = f"{self.run} {op['uniqueKey']}"
+        if "delayMs" in op:
+            options["delay"] = seconds(op["delayMs"])
         arguments = [self.run, op["program"], str(self.fill(op.get("item", ""), local))]
         return app.tasks[f"{FOLDER.name}.child"].with_options(**options), arguments
 
     def request_of(self, op: Op, local: Locals) -> bytes:
         request = {"except": None, "key": None} | op
-        if op["op"] == "call":
+        if op["op"] == "read":
+            request["name"] = self.fill(op["name"], local)
+        else:
             request["action"] = self.fill(op["action"], local)
             if local.get("is_in_step") and not op.get("omitsKey"):
                 request["key"] = current_task().idempotency_key

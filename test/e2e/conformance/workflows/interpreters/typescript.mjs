@@ -9,7 +9,7 @@ import { createWorker, NonRetryableError, workflow } from "taskmesh/worker";
 /** @typedef {import("../program.js").Program} Program */
 /** @typedef {import("../program.js").Instruction} Instruction */
 /** @typedef {import("taskmesh/worker").StepContext} StepContext */
-/** @typedef {{ item?: unknown, result?: unknown, key?: string }} Locals */
+/** @typedef {{ item?: unknown, result?: unknown, step?: StepContext }} Locals */
 
 const [nodes = "", port = "", folder = ""] = process.argv.slice(2);
 const prefix = path.basename(folder);
@@ -44,7 +44,7 @@ class Interpreter {
       case "step":
         return ctx.step(
           text(op.name),
-          ({ idempotencyKey }) => this.evaluate(op.body, { ...locals, key: idempotencyKey }),
+          (step) => this.evaluate(op.body, { ...locals, step }),
           this.#optionsOf(op, locals),
         );
       case "sleep":
@@ -58,7 +58,12 @@ class Interpreter {
       case "invoke":
       case "submit": {
         const data = { run: this.#run, program: op.program, item: text(op.item ?? "") };
-        const options = { key: op.key && text(op.key), ...this.#optionsOf(op, locals) };
+        const options = {
+          key: op.key && text(op.key),
+          uniqueKey: op.uniqueKey && `${this.#run} ${op.uniqueKey}`,
+          delayMs: op.delayMs,
+          ...this.#optionsOf(op, locals),
+        };
         return ctx[op.op](`${prefix}.child`, data, options);
       }
       case "children":
@@ -69,14 +74,12 @@ class Interpreter {
         return ctx.patched(op.name);
       case "now":
         return ctx.now().then(Number);
-      case "call":
-        return this.#request({
-          ...op,
-          action: text(op.action),
-          key: op.omitsKey ? null : (locals.key ?? null),
-        });
+      case "call": {
+        const key = op.omitsKey ? null : (locals.step?.idempotencyKey ?? null);
+        return this.#request({ ...op, action: text(op.action), key }, locals.step?.signal);
+      }
       case "read":
-        return this.#request({ ...op, except: op.except ?? null });
+        return this.#request({ ...op, name: text(op.name), except: op.except ?? null });
       case "clock":
         return Date.now();
       case "timer":
@@ -165,8 +168,8 @@ class Interpreter {
       backoff: backoffMs && { type: "fixed", delayMs: backoffMs },
       undo:
         typeof undo === "object"
-          ? (/** @type {unknown} */ result, /** @type {StepContext} */ { idempotencyKey }) =>
-              this.evaluate(undo, { ...locals, result, key: idempotencyKey })
+          ? (/** @type {unknown} */ result, /** @type {StepContext} */ step) =>
+              this.evaluate(undo, { ...locals, result, step })
           : undo,
     };
     return Object.fromEntries(Object.entries(options).filter(([, one]) => one !== undefined));
@@ -187,9 +190,9 @@ class Interpreter {
     return value.replaceAll(/\{\w+\}/g, (name) => String(variables[name.slice(1, -1)]));
   }
 
-  /** @param {import("../deployment.js").Request} request */
-  async #request(request) {
-    const socket = connect(Number(port), "127.0.0.1");
+  /** @type {(request: import("../deployment.js").Request, signal?: AbortSignal) => Promise<unknown>} */
+  async #request(request, signal) {
+    const socket = connect({ host: "127.0.0.1", port: Number(port), ...(signal && { signal }) });
     socket.write(`${JSON.stringify([this.#run, request])}\n`);
     const response = /** @type {import("../provider.js").Response} */ (await json(socket));
     if ("value" in response) return response.value;
@@ -226,6 +229,7 @@ await createWorker({
   handlers: {
     [`${prefix}.plain`]: handle,
     [`${prefix}.workflow`]: workflow(handle),
-    [`${prefix}.child`]: workflow(handle),
+    // An await before the workflow starts does not count against rule 3.
+    [`${prefix}.child`]: (task, ctx) => setTimeout(1).then(() => workflow(handle)(task, ctx)),
   },
 }).start();
