@@ -5,12 +5,11 @@ import { stepField, taskContext } from "../../security/encryption/cipher.js";
 import { convertSteps } from "../old-formats/steps/convert-steps.js";
 import { KIND, needsValue, type OldRecord } from "../old-formats/steps/records.js";
 import { callRedis } from "./errors.js";
-import { fixedPartOf, KEY_KINDS } from "./key-kinds.js";
 import type { Keyspace } from "./keyspace.js";
 import type { TaskReader } from "./reader.js";
-import { STEP } from "./records/layouts.js";
-import { asArray, asNumber, asText, readPacked } from "./records/message-pack.js";
+import { readPacked } from "./records/message-pack.js";
 import { definitionOf } from "./records/run-state.js";
+import { ownerOf, recordOf } from "./steps/step-records.js";
 
 const KEYS_PER_SCAN = 1_000;
 const RECORDS_PER_READ = 100;
@@ -59,33 +58,23 @@ export async function readOldRecords(
       String(records.length + at + 1),
     );
     const page = await callRedis(() =>
-      keyspace.redis.hmgetBuffer(prefixOf(keyspace) + id, ...positions),
+      keyspace.redis.hmgetBuffer(keyspace.keys.steps(id), ...positions),
     );
     for (const packed of page) {
       if (packed === null) return records;
-      const fields = asArray(readPacked(packed));
-      const [kind, name] = [asNumber(fields[STEP.KIND]), asText(fields[STEP.NAME])];
-      const sentName = asText(fields[STEP.SENT_NAME] ?? fields[STEP.NAME]);
-      const durationMs = asNumber(fields[STEP.DURATION]);
-      const context = taskContext(
-        id,
-        stepField({ kind: kind === KIND.EVENT ? KIND.WAIT : kind, name: sentName }),
-      );
-      records.push({
-        ...{ kind, name, sentName, atMs: asNumber(fields[STEP.AT]) },
-        ...{ fence: asNumber(fields[STEP.FENCE]), attempt: asNumber(fields[STEP.ATTEMPT]) },
-        durationMs: durationMs < 0 ? undefined : durationMs,
-        value: hasValue({ kind, name })
-          ? keyspace.keyring.decrypt(asText(fields[STEP.VALUE]), context)
-          : undefined,
-      });
+      const record = recordOf(readPacked(packed));
+      const context = taskContext(id, stepField(ownerOf(record)));
+      const value = hasValue(record)
+        ? keyspace.keyring.decrypt(record.value ?? "", context)
+        : undefined;
+      records.push({ ...record, value });
     }
   }
 }
 
 /** SCAN may repeat a key. */
 async function* idsWithSteps(keyspace: Keyspace): AsyncIterable<string[]> {
-  const [prefix, seen] = [prefixOf(keyspace), new Set<string>()];
+  const [prefix, seen] = [keyspace.keys.steps(""), new Set<string>()];
   let cursor = "0";
   do {
     const [next, keys] = await callRedis(() =>
@@ -96,8 +85,4 @@ async function* idsWithSteps(keyspace: Keyspace): AsyncIterable<string[]> {
     yield ids;
     cursor = next;
   } while (cursor !== "0");
-}
-
-function prefixOf({ keys }: Keyspace): string {
-  return keys.prefix + fixedPartOf(KEY_KINDS.steps);
 }
