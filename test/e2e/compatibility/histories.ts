@@ -8,7 +8,7 @@ import { type MixedMesh, WAIT_TIMEOUT_MS } from "./mixed-mesh.js";
 import { buildRelease, installReleasedPython, type Release } from "./releases.js";
 
 /** A request to make, a status to wait for, or the number of effects to wait for. */
-type Action = `/${string}` | "scheduled" | "dead" | number;
+type Action = `/${string}` | "cancel" | "scheduled" | "dead" | number;
 
 interface Case {
   readonly before: readonly Action[];
@@ -37,7 +37,7 @@ const CASES: Readonly<Record<string, Case>> = {
   },
   cancelled_in_step: {
     before: [1],
-    after: ["/cancel"],
+    after: ["cancel"],
     effects: "charge:a +charge:a +refund:b",
     task: CANCELLED,
   },
@@ -83,13 +83,13 @@ const CASES: Readonly<Record<string, Case>> = {
   },
   cancelled_after_waits: {
     before: ["/events/early", 2, "scheduled"],
-    after: ["/cancel"],
+    after: ["cancel"],
     effects: "charge:a notify:b +refund:c",
     task: CANCELLED,
   },
   cancelled_invoke: {
     before: [1, "scheduled"],
-    after: ["/cancel"],
+    after: ["cancel"],
     effects: "charge:a +refund:b",
     task: { ...CANCELLED, children: { total: 1, cancelled: 1 } },
   },
@@ -184,6 +184,10 @@ async function perform(
   actions: readonly Action[],
 ): Promise<void> {
   for (const action of actions) {
+    if (action === "cancel") {
+      await mesh.http.expectOk("DELETE", `/tasks/${id}`);
+      continue;
+    }
     if (typeof action === "string" && action.startsWith("/")) {
       const event = action.startsWith("/events")
         ? (/eventId=(.+)/.exec(action)?.[1] ?? {})

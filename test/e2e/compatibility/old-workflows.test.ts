@@ -94,7 +94,7 @@ describe.skipIf(!hasHistory)("with the git history", { timeout: 2 * BUILD_TIMEOU
     await mesh.stop("worker");
     await upgradeNodes(mesh);
     expect(await http.expectOk("GET", `/tasks/${finishedByOld}/steps`)).toMatchObject({ steps });
-    await http.expectOk("POST", `/tasks/${cancelled}/cancel`);
+    await http.expectOk("DELETE", `/tasks/${cancelled}`);
     expect((await http.waitUntilFinished(cancelled)).status).toBe("cancelled");
     startWorker(packageRoot, "current");
     for (const id of [finishedByOld, repeated]) {
