@@ -87,9 +87,9 @@ export function resolutionEffect(
     return isDone
       ? "The undo counts as finished, and the rollback continues."
       : "The undo runs again, and the rollback continues.";
-  // Only the task's error tells whether this is a new step or a child, and what each verdict then means.
+  // A name without a record is that of a new step, or a type of children.
   if (status === undefined)
-    return `The task continues as its error describes for --${isDone ? "done" : "not-done"}.`;
+    return `The task is retried. If this is a step, it ${isDone ? "counts as completed and does not run" : "runs"}.`;
   if (rollback?.state !== "failed") {
     if (isDone) return "The task continues, and does not run the step again.";
     return status === "failed"
