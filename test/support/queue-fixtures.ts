@@ -68,6 +68,7 @@ export function taskDefinition(
     queueRetention: undefined,
     countedByQueue: undefined,
     matchedId: undefined,
+    origin: undefined,
     ...overrides,
   };
 }

@@ -149,19 +149,23 @@ export class Journal {
       call.digest = fact.digest || call.digest;
       if (fact.type === FactType.STARTED || fact.type === FactType.TRY_FAILED)
         call.wakeAtMs = fact.delayMs === undefined ? fact.wakeAtMs : atMs + fact.delayMs;
+      this.#recordChild(call, fact);
       if (fact.type === FactType.STARTED) this.#start(call, entry);
       else this.#endTry(call, entry);
     }
   }
 
   #start(call: CallState, entry: Entry): void {
-    const { childId } = entry.fact;
     // The outcome of a child covers all of its runs, whereas a step's interrupted try stays unknown.
     call.isUncertain = call.kind === CallKind.STEP && (call.isUncertain || call.isTrying);
     Object.assign(call, { status: CallStatus.OPEN, start: entry, end: undefined, order: 0 });
     Object.assign(call, { isTrying: true, isSeen: false, isFatal: false });
     if (call.position === Infinity) this.#moveToEnd(call);
-    if (childId === "") return;
+  }
+
+  /** An old record can have the outcome of a child without its start. */
+  #recordChild(call: CallState, { type, childId }: Fact): void {
+    if (childId === "" || (type !== FactType.STARTED && this.#invocations.has(childId))) return;
     call.firstChildId ||= childId;
     this.#invocations.set(childId, { call, at: this.#length });
   }

@@ -25,20 +25,25 @@ export function childIdOf({ start, firstChildId, generation }: CallState): strin
 }
 
 /**
- * After a rollback or a retry from a step, a run may submit other children than before, because its steps have new
- * results. It must not mistake an earlier child for one with new data.
+ * A child is never replaced unless its invocation was undone. After a rollback or a retry from a step, the steps have
+ * new results, so a run must not mistake an earlier child for one with new data either.
  */
 export function childRulesOf(
   journal: Journal,
   { id, type, isKeyed, index }: SubmittedChild,
 ): Pick<KnownChild, "isRequired" | "isChecked"> {
-  // A run claims an invocation by its first child, and that has been replaced.
-  if ((journal.invocationOf(id)?.generation ?? 1) > 1)
+  const call = journal.invocationOf(id);
+  const isRenewed = call !== undefined && call.generation > 1;
+  // A run claims an invocation by its first child, which therefore stands for the current one, if that has started.
+  if (
+    isRenewed &&
+    (id !== call.firstChildId || journal.invocationOf(childIdOf(call)) === undefined)
+  )
     return { isRequired: false, isChecked: false };
   const { restartFence, acceptedChildren } = journal;
   const acceptedFence = Math.max(acceptedChildren.get(type) ?? 0, acceptedChildren.get(id) ?? 0);
   return {
-    isRequired: !isKeyed && index > Math.max(restartFence, acceptedFence),
-    isChecked: Math.max(index, acceptedFence) < restartFence,
+    isRequired: !isKeyed && index > acceptedFence,
+    isChecked: !isRenewed && Math.max(index, acceptedFence) < restartFence,
   };
 }

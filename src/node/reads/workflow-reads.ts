@@ -39,6 +39,7 @@ import {
 import { cursorAt, decodePosition, firstPage } from "../../queue/redis/steps/journal-pages.js";
 import type { StoredJournal } from "../../queue/redis/steps/journal-reader.js";
 import { needsUndoSupport } from "../../queue/redis/steps/old-step-reader.js";
+import { fromStepError } from "../../queue/redis/steps/retry-rules.js";
 import { listSteps } from "../../queue/redis/steps/step-listing.js";
 import { submissionIndex } from "../../queue/state/committed-entry.js";
 import { checkFromStep, undoUnsupportedError } from "../../queue/task/step-rules.js";
@@ -154,6 +155,8 @@ export class NodeWorkflowReads implements WorkflowReads {
       const { length, offset } = decodePosition(cursor);
       const stored = await this.#parts.reader.getJournal(id, length);
       if (stored === undefined) throw taskNotFound(id);
+      const rejection = fromStep === undefined ? undefined : fromStepError(stored, fromStep);
+      if (rejection !== undefined) throw rejection;
       return listSteps(stored, offset, fromStep);
     });
   }

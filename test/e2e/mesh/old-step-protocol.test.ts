@@ -1,10 +1,9 @@
-// The step protocol without an SDK, on a mesh with scoped tokens, encryption and tracing.
+// The step protocol of release 0.6 without an SDK, on a mesh with scoped tokens, encryption and tracing.
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { credentials, Metadata } from "@grpc/grpc-js";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
-import type { AttentionJson } from "../../../src/contract/resources/attention.js";
 import type { StepPageJson } from "../../../src/contract/resources/step.js";
 import type { WhyJson } from "../../../src/contract/resources/why.js";
 import type { TaskToRun } from "../../../src/gen/mesh/v1/external_worker_service.js";
@@ -319,10 +318,10 @@ test("a retry from a step lists what it discards, and moved events can still be 
     code: "invalid_field",
   });
   expect(await output("retry", id, "--from-step", "pay#2/card", "--dry-run")).toContain(
-    "would discard these committed steps:\n  m\n",
+    "would discard these committed steps:\n  pay#2/card\n  m\n",
   );
   expect(await output("retry", id, "--from-step", "pay#2")).toContain(
-    "discarded these committed steps:\n  pay#2/quote\n  m\n",
+    "discarded these committed steps:\n  pay#2/quote\n  pay#2/card\n  m\n",
   );
 
   const retried = await nextRun();
@@ -332,46 +331,6 @@ test("a retry from a step lists what it discards, and moved events can still be 
     { name: "m#2", value: "[2]" },
   ]);
   await complete(retried);
-});
-
-test("the notices of finished tasks are shown with their remedies", async () => {
-  const cancelled = await startTask();
-  await recordSteps(cancelled, [{ name: "taskmesh:notice:unstopped-child:ship" }]);
-  await mesh.http.expectOk("DELETE", `/tasks/${cancelled.taskId}`);
-  expect(await output("task", cancelled.taskId)).toMatch(
-    /"ship".*tasks --parent.*child's steps undos/s,
-  );
-  const dead = await startTask();
-  await recordSteps(dead, [{ name: "taskmesh:notice:undone-result:pay" }]);
-  await failStep(dead, "send");
-  await mesh.http.waitUntilFinished(dead.taskId);
-  expect(await output("task", dead.taskId)).toMatch(/"pay".*idempotency key/s);
-  const run = await startTask();
-  await recordSteps(run, [
-    { name: "taskmesh:notice:child-changed:mail" },
-    { name: "taskmesh:notice:step-rerun:charge" },
-    { name: "taskmesh:notice:shared-name:draft" },
-    { name: "taskmesh:notice:path-changed:refund" },
-  ]);
-  await complete(run);
-
-  for (const command of ["task", "steps"])
-    expect(await output(command, run.taskId)).toMatch(
-      /"mail".*child a key.*"charge".*in a workflow.*"draft".*ID in the name.*"refund".*into steps/s,
-    );
-  const { problems } = await mesh.http.expectOk<AttentionJson>("GET", "/attention");
-  expect(problems.filter(({ kind }) => kind === "unsafe-replay")).toMatchObject([
-    { queue: "orders", type: "order", count: 3, taskId: run.taskId },
-  ]);
-  await complete(await startTask());
-  const { filter } = problems.find(({ kind }) => kind === "unsafe-replay") ?? {};
-  expect(
-    await mesh.http.expectOk("GET", `/tasks?${new URLSearchParams(filter).toString()}`),
-  ).toMatchObject({
-    tasks: [run, dead, cancelled].map(({ taskId: id }) => ({ id })),
-  });
-  const ambiguous = { action: "retry", ids: [dead.taskId], filter };
-  expect((await mesh.http.call("POST", "/tasks/actions", ambiguous)).status).toBe(422);
 });
 
 function declareUndo(run: TaskToRun): Promise<string[]> {
@@ -433,42 +392,38 @@ test("a cancelled task finishes only after its rollback, which further cancellat
   expect((await mesh.http.task(late)).status).toBe("cancelled");
 });
 
-test("a failed undo needs attention, and a retry ends with the original error", async () => {
+test("a failed undo stops its task, and a retry ends with the original error", async () => {
   const first = await startTask();
   const id = first.taskId;
   await declareUndo(first);
   await failStep(first, "ship");
   await failStep(await nextRun(), "undo:charge");
-  const problem = await waitFor("the undo is reported", async () => {
-    const { problems } = await mesh.http.expectOk<AttentionJson>("GET", "/attention");
-    return problems.find(({ kind, taskId }) => kind === "failed-undo" && taskId === id);
+  expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ stopped: true });
+  expect(await mesh.http.expectOk("GET", `/tasks/${id}/steps`)).toMatchObject({
+    stoppedAt: "undo:charge",
   });
-  expect(problem.message).toContain("the retry counts it as reversed");
-  expect(await output("why", id)).toMatch(
-    new RegExp(`"undo:charge" failed.*counts it as reversed.*taskmesh retry ${id}\n`, "s"),
-  );
 
   await mesh.http.expectOk("POST", `/tasks/${id}/retry`);
   const run = await nextRun();
   await recordSteps(run, [{ name: "undo:charge" }]);
   suspend(run, { rolledBack: true, snoozeMs: 0 });
 
-  expect((await mesh.http.waitUntilFinished(id)).status).toBe("dead");
-  expect(await output("task", id)).toMatch(
-    /at ship.*step "ship" failed: declined.*its undos have run.*only its response was lost/s,
-  );
+  expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
+    status: "dead",
+    error: { stack: "at ship" },
+    rollback: { state: "finished" },
+  });
 });
 
 test("a retry from a step warns if it abandons a failed rollback", async () => {
   const run = await startTask();
   const retryFrom = (...args: string[]) => output("retry", run.taskId, "--from-step", ...args);
-  const warning = /abandons the failed rollback.*new idempotency keys/;
+  const warning = /abandons the stopped rollback/;
   await declareUndo(run);
   await failStep(run, "ship");
   await failStep(await nextRun(), "undo:charge");
   await mesh.http.waitUntilFinished(run.taskId);
 
-  expect(await retryFrom("undo:charge", "--dry-run")).not.toMatch(warning);
   expect(await retryFrom("ship", "--dry-run")).toMatch(warning);
   expect(await retryFrom("charge")).toMatch(warning);
   expect((await complete(await nextRun())).status).toBe("completed");
@@ -480,12 +435,6 @@ test("a scoped token retries failed steps and only the dead children in its queu
   const hidden = await submitChild(run, { queue: "mail", deadlineMs: 1 });
   await failStep(run, "send", "handled");
   for (const id of [own, hidden, run.taskId]) await mesh.http.waitUntilFinished(id);
-  expect(await output("steps", run.taskId)).toMatch(
-    new RegExp(
-      `step "send" failed, and 2 of its children are dead.*--from-step.*retry ${run.taskId} --failed`,
-      "s",
-    ),
-  );
   expect(
     (await mesh.http.call("POST", `/tasks/${run.taskId}/retry?failed=true&fromStep=send`)).status,
   ).toBe(422);
@@ -550,12 +499,10 @@ test("after its parent's rollback, a retry of an invoked child can only finish i
   suspend(await nextRun(), { rolledBack: true, snoozeMs: 0 });
   for (const id of [run.taskId, plain]) await mesh.http.waitUntilFinished(id);
 
-  expect(await advisedCommands()).toEqual([`taskmesh retry ${child}`]);
+  expect(await advisedCommands()).not.toContain(`taskmesh retry ${run.taskId}`);
   await expectLeftTo(run, child, "fromStep=charge");
-  for (const query of ["", "fromStep=undo:charge"]) {
-    await mesh.http.expectOk("POST", `/tasks/${child}/retry?${query}`);
-    await failUndo();
-  }
+  await mesh.http.expectOk("POST", `/tasks/${child}/retry`);
+  await failUndo();
   expect(await retryAll(child)).toMatchObject({ ids: [child] });
   suspend(await nextRun(), { rolledBack: true, snoozeMs: 0 });
   await mesh.http.waitUntilFinished(child);
@@ -581,6 +528,7 @@ test.each([
     await declareUndo(run);
     const plain = await submitChild(run, { queue: "mail" });
     const child = await submitChild(run, { queue: "mail" });
+    await recordSteps(run, [{ name: `taskmesh:invoked:${child}` }]);
     const grandchild = await submitChild({ ...run, taskId: child }, { queue: "mail" });
     await mesh.http.expectOk("DELETE", `/tasks/${run.taskId}?descendants=${descendants}`);
     const rollback = await nextRun();

@@ -17,7 +17,7 @@ const after = (outcome: AttemptOutcome): Partial<Task> => ({
 test.each<[string, string, Partial<Task>]>([
   ["a snooze", "delay", { suspension: snooze }],
   ["a sleep", "sleep", { suspension: { ...snooze, sleeps: ["nap"] } }],
-  ["a step's backoff", "retry", { suspension: { ...snooze, sleeps: ["taskmesh:backoff:1:a"] } }],
+  ["a step's backoff", "retry", { suspension: { ...snooze, retries: ["a"] } }],
   ["a race", "event", { suspension: { ...snooze, sleeps: ["nap"], events: ["paid"] } }],
   ["a lost worker", "retry", after(AttemptOutcome.LOST)],
   ["a postponed manual retry", "delay", after(AttemptOutcome.FAILED)],

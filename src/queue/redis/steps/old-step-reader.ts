@@ -61,7 +61,6 @@ export async function readOldSteps(
       unopened,
       nextCursor: next === 0 ? "" : String(asNumber(next)),
       failures: [],
-      notices: [],
       undone: [],
     },
   };

@@ -55,7 +55,11 @@ export function isRolledBack({ journal, oldChildren }: StoredJournal, childId: s
 
 /** The parent's rollback continues only once an operator has retried or resolved such a child. */
 function isAwaited({ journal }: StoredJournal, childId: string, child: RunState): boolean {
-  return hasStopped(child) && journal.invocationOf(childId)?.status === CallStatus.OPEN;
+  return (
+    journal.isRollingBack &&
+    hasStopped(child) &&
+    journal.invocationOf(childId)?.status === CallStatus.OPEN
+  );
 }
 
 function hasFailed({ status }: RunState): boolean {

@@ -55,7 +55,6 @@ export async function listSteps(
     undone: entries
       .filter((entry) => !hasFailed(entry))
       .map(({ fact, fence, atMs }) => ({ name: fact.name, fence, atMs })),
-    notices: [],
     nextCursor: cursorAt(stored.length, offset + page.length, items.length),
     stoppedAt: stoppedAt && hasStopped(stored.state) ? stepNameOf(stoppedAt) : undefined,
     unopened: values.unopened,
@@ -64,7 +63,10 @@ export async function listSteps(
 
 function stepsOf(stored: StoredJournal, fromStep: string | undefined): Item[] {
   const { id, journal, events } = stored;
-  const from = fromStep === undefined ? undefined : journal.positionOf(fromStep);
+  const from =
+    fromStep === undefined
+      ? undefined
+      : (oldPositionOf(stored, fromStep) ?? journal.positionOf(fromStep));
   if (fromStep !== undefined && from === undefined) throw unknownStepError(id, fromStep);
   const unconsumed = new Map(events.map((event) => [event.slot, event]));
   const calls = journal.calls.filter(isListed).map((call): Item => {
@@ -171,4 +173,11 @@ function oldOutcomeOf(
   if (state.startedAtMs < (call.wakeAtMs ?? Infinity)) return {};
   const status = call.kind === CallKind.SLEEP ? StepStatus.COMPLETED : StepStatus.TIMED_OUT;
   return { status, finishedAtMs: call.wakeAtMs };
+}
+
+/** Redis finds the nested steps of a task without facts by their names. See `first_position` in old-steps.lua. */
+function oldPositionOf({ hasFacts, journal }: StoredJournal, step: string): number | undefined {
+  if (hasFacts) return undefined;
+  return journal.calls.find((call) => isListed(call) && `${call.name}/`.startsWith(`${step}/`))
+    ?.position;
 }

@@ -447,10 +447,10 @@ describe("version 6", () => {
   });
 
   test.each([
-    ["x", ["x/a", "x", "late", "y"]],
-    ["failed", ["late", "y"]],
-    ["late", ["late", "y"]],
-    ["m", ["y"]],
+    ["x", ["x/a", "x", "failed", "late", "m", "y"]],
+    ["failed", ["failed", "late", "m", "y"]],
+    ["late", ["late", "m", "y"]],
+    ["m", ["m", "y"]],
   ])("the preview of a retry from %s lists what the retry discards", async (fromStep, expected) => {
     const steps = ["first", "x/a", "x", "taskmesh:failed:1:failed"].map((name) => step(name));
     await log.append(
@@ -459,11 +459,13 @@ describe("version 6", () => {
     const stored = (await log.reader.getJournal("a")) ?? expect.unreachable();
     const preview = await listSteps(stored, 0, fromStep);
     await log.append([cancel("a"), retryFrom(fromStep)]);
-    const kept = (await stepsOf("a")).map(({ name }) => name);
-    expect(preview.steps.filter((one) => one.discarded).map(({ name }) => name)).toEqual(expected);
-    expect(preview.steps.map(({ name }) => name).filter((name) => !kept.includes(name))).toEqual(
-      expected,
+    // A discarded wait leaves its event, which has no fence.
+    const kept = (await stepsOf("a")).flatMap(({ name, fence }) =>
+      fence === 0 ? [] : name.replace("taskmesh:failed:1:", ""),
     );
+    const calls = preview.steps.filter(({ fence }) => fence !== 0);
+    expect(calls.filter((one) => one.discarded).map(({ name }) => name)).toEqual(expected);
+    expect(calls.map(({ name }) => name).filter((name) => !kept.includes(name))).toEqual(expected);
   });
 
   test("a notice survives a retry from a step and a rebuild", async () => {
@@ -685,14 +687,17 @@ describe("version 7", () => {
   });
 
   test("a retry of failed work includes the dead descendants that no parent has handled", async () => {
-    const failing = ["a", "child", "grandchild", "handled", "hidden"];
+    const handled = "0".repeat(26);
+    const failing = ["a", "child", "grandchild", handled, "hidden"];
     await log.append([
-      submit("a", ...["child", "handled", "cancelled"].map((id) => childOf("a", id))),
+      submit("a", ...["child", handled, "cancelled"].map((id) => childOf("a", id))),
       submit(childOf("child", "grandchild"), childOf("a", "hidden", { queue: "other" })),
       assign(failing),
       record(
         marker("workflow"),
-        ...["failed", "final"].map((kind) => marker(`${kind}:1:child:process:handled`)),
+        ...["failed", "final", "handled"].map((kind) =>
+          marker(`${kind}:1:child:process:${handled}`),
+        ),
       ),
       cancel("cancelled"),
       finish(...failing.slice(1).map((id) => dead(id, 1))),

@@ -338,7 +338,7 @@ describe("a child", () => {
   });
 
   test("must have the same data after a rollback, until an operator keeps it", () => {
-    expect(rulesOf(...cancelled)).toEqual({ isRequired: false, isChecked: true });
+    expect(rulesOf(...cancelled)).toEqual({ isRequired: true, isChecked: true });
     expect(rulesOf(...cancelled, invoke(RESOLVED_DONE)).isChecked).toBe(false);
     expect(callsOf(...cancelled, invoke(RESOLVED_DONE)).child).toMatchObject({
       status: CallStatus.UNSPECIFIED,
@@ -349,6 +349,8 @@ describe("a child", () => {
   test("is replaced under a fixed ID once it was undone", () => {
     expect(callsOf(...undone).child?.childId).toMatchInlineSnapshot(`"01HZZZZZZZCXDZ2PNGYY3GED69"`);
     expect(rulesOf(...undone)).toEqual({ isRequired: false, isChecked: false });
+    const childId = callsOf(...undone).child?.childId ?? "";
+    expect(rulesOf(...undone, invoke(STARTED, { childId })).isRequired).toBe(true);
   });
 
   test("belongs to a rollback until its call starts again", () => {
