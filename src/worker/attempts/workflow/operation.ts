@@ -102,11 +102,6 @@ export abstract class Operation {
     else this.run.turns.startLater(this);
   }
 
-  /** The task had passed this point before the call was first made. */
-  markInserted(): void {
-    this.isInserted = true;
-  }
-
   /** Called once no recorded outcome is left to deliver, unless it has one itself. */
   start(): void {}
 
@@ -210,18 +205,15 @@ export abstract class Effect extends Operation {
     super.admit();
     const { run, recorded } = this;
     this.followsUndo = run.hasReachedUndo;
+    // A call that a deploy adds before every undo is recorded after them, but a rollback need not stop at it.
+    const isLate = recorded === undefined ? run.hasUndos : recorded.reversal === Reversal.NONE;
+    if (isLate && !this.followsUndo && this.reversal === Reversal.UNSPECIFIED)
+      this.reversal = Reversal.NONE;
     run.hasReachedUndo ||= this.reversal === Reversal.UNDO;
     run.hasUndos ||= run.hasReachedUndo;
-    if (recorded?.isInserted === true) this.markInserted();
     run.rollback?.collect(this);
     if (recorded !== undefined && recorded.reversal !== this.reversal)
       this.record(FactType.DECLARED);
-  }
-
-  /** It runs late, but a rollback need not stop at a call that the code places before every undo. */
-  override markInserted(): void {
-    super.markInserted();
-    if (this.reversal === Reversal.UNSPECIFIED && !this.followsUndo) this.reversal = Reversal.NONE;
   }
 
   protected override onFinished(outcome: Outcome): void {

@@ -152,8 +152,7 @@ export class Turns {
     this.#unstarted = [];
     for (const operation of operations) {
       if (!run.isActive || operation.isDropped) continue;
-      if (operation.recorded?.isInserted ?? operation.scope.isBeforePosition)
-        operation.markInserted();
+      operation.isInserted = operation.recorded?.isInserted ?? operation.scope.isBeforePosition;
       if (run.rollback?.mayStart(operation) === false) continue;
       if (operation.isInserted && operation.recorded === undefined) this.#startInserted(operation);
       else operation.start();
