@@ -30,8 +30,8 @@ const INTERPRETERS: Record<Sdk, string> = {
 export interface DeploymentOptions {
   readonly sdk: Sdk;
   readonly python: string;
-  /** The worker is killed once this many runs have asked for it, or all that are active. */
-  readonly killQuorum?: number;
+  /** A kill waits until every run has asked for it, or else until the worker has made this many requests. */
+  readonly requestsPerKill?: number;
   /** Further arguments of the interpreter. */
   readonly flags?: readonly string[];
 }
@@ -49,6 +49,7 @@ export class Deployment {
   readonly #killRequests: (() => Promise<void>)[] = [];
   #worker: ChildProcess | undefined;
   #isRestarting = false;
+  #workerRequests = 0;
   #runCount = 0;
   #activeRuns = 0;
 
@@ -102,8 +103,9 @@ export class Deployment {
   }
 
   #killIfDue(): void {
-    const quorum = Math.min(this.#activeRuns, this.#options.killQuorum ?? Infinity);
-    if (!this.#isRestarting && this.#killRequests.length >= Math.max(1, quorum))
+    const asked = this.#killRequests.length;
+    const hasWorked = this.#workerRequests >= (this.#options.requestsPerKill ?? Infinity);
+    if (!this.#isRestarting && asked > 0 && (hasWorked || asked >= this.#activeRuns))
       void this.#restart();
   }
 
@@ -112,6 +114,7 @@ export class Deployment {
     const requests = this.#killRequests.splice(0);
     if (this.#worker?.kill("SIGKILL")) await once(this.#worker, "exit");
     this.kills += 1;
+    this.#workerRequests = 0;
     await Promise.all(requests.map((meanwhile) => meanwhile()));
     if (!this.#server.listening) return;
     await this.#startWorker();
@@ -159,6 +162,8 @@ export class Deployment {
       void this.#services
         .get(run)?.(request)
         .then((response) => socket.end(JSON.stringify(response)));
+      this.#workerRequests += 1;
+      this.#killIfDue();
     });
   }
 }

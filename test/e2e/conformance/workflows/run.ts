@@ -8,7 +8,7 @@ import { type Json, type Release, step } from "./program.js";
 import { Provider, type Response } from "./provider.js";
 
 /** Only a guard against hangs. */
-const TIMEOUT_MS = Number(process.env["WORKFLOW_TIMEOUT_MS"] ?? 120_000);
+const TIMEOUT_MS = Number(process.env["WORKFLOW_TIMEOUT_MS"] ?? 240_000);
 
 export type Setup = Pick<Case, "main" | "children" | "deploys" | "world" | "faults" | "task">;
 

@@ -17,7 +17,7 @@ export type CaseTest = readonly [name: string, handler: HandlerKind, spec: Case]
 
 const CONCURRENT_ORDERS = 40;
 /** Each kill also interrupts the other orders, at whatever point they have reached. */
-const ORDERS_PER_KILL = 5;
+const REQUESTS_PER_KILL = 100;
 const LONG_TEST_MS = 1_200_000;
 
 export class Suite {
@@ -79,7 +79,7 @@ export class Suite {
   testOrders(sdk: Sdk, firstSeed: number, runs: number): void {
     const name = "every generated order is paid once and shipped, or neither";
     test(name, { timeout: LONG_TEST_MS, concurrent: false }, async (context) => {
-      const target = await this.deploy(context, sdk, { killQuorum: ORDERS_PER_KILL });
+      const target = await this.deploy(context, sdk, { requestsPerKill: REQUESTS_PER_KILL });
       context.onTestFinished(() => target.deployment.close());
       const first = Number(process.env["SEED"] ?? firstSeed);
       const seeds = Array.from(

@@ -1,5 +1,5 @@
 // Runs a generated order to its end, and judges it by what the provider has done.
-import { RefusedError } from "taskmesh/client";
+import { RefusedError, type Task } from "taskmesh/client";
 import { Prng } from "../../../../simulation/raft/prng.js";
 import { type Action, DEPLOY, type Outcome, release, send, waiting } from "../case.js";
 import { outcomeOf, Run, type Target } from "../run.js";
@@ -13,7 +13,8 @@ export interface Verdict {
   /** How the task ended each time, before the operator acted. */
   readonly endings: readonly Outcome[];
   readonly log: readonly string[];
-  readonly id: string;
+  /** Set if there is a violation. */
+  readonly task: Task | undefined;
 }
 
 export async function checkOrder(target: Target, order: Order): Promise<Verdict> {
@@ -28,7 +29,13 @@ export async function checkOrder(target: Target, order: Order): Promise<Verdict>
     })
     .catch(report);
   const { misuses, log } = run.provider;
-  return { violations: [...violations, ...misuses], endings, log, id: run.id };
+  violations.push(...misuses);
+  return {
+    violations,
+    endings,
+    log,
+    task: violations.length > 0 ? await run.client.get(run.id) : undefined,
+  };
 }
 
 /** It stays pending if the order never makes a request that it waits for. */
