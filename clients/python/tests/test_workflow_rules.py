@@ -522,3 +522,25 @@ def test_middleware_sees_a_stop_and_can_submit_a_task(app: App) -> None:
         ctx.run(app.workflow(lambda: current_task().step("charge", object)))
 
     assert [one.data for one in ctx.submitted] == [["TaskStoppedError", False]]
+
+
+def test_branches_that_run_again_do_not_swap_a_repeated_name(app: App, effects: list[str]) -> None:
+    is_deployed = []
+
+    async def branch(item: str) -> None:
+        ctx = current_task()
+        if is_deployed and item == "a":
+            await ctx.astep("check", int)
+        await ctx.astep("send", lambda: effects.append(item))
+
+    @app.workflow
+    async def mail() -> None:
+        await asyncio.gather(branch("a"), branch("b"), current_task().await_for_event("done"))
+
+    mesh = Simulation()
+    mesh.once(mail)
+    is_deployed.append(True)
+    with pytest.raises(TaskStoppedError, match="another order"):
+        mesh.once(mail)
+
+    assert effects == ["a", "b"]

@@ -302,7 +302,7 @@ class Handle(Generic[R]):
         return await self._wait(timeout, Mode.ASYNC)
 
     async def _wait(self, timeout: Duration | None, mode: Mode) -> task_pb2.Task:
-        work, background = self._wait_with_timeout(timeout), self._connection.background
+        background, work = self._connection.background, self._wait_with_timeout(timeout)
         if (engine := parent_engine(self._connection)) and engine.is_workflow:
             return cast(task_pb2.Task, await engine.wait_for_handle(self.id, work, mode))
         return background.run(work) if mode is Mode.BLOCKING else await background.arun(work)

@@ -346,7 +346,7 @@ class SharedTask(TaggedTask[..., R]):
 
 
 def _raise_if_revoked(current: CurrentTask) -> None:
-    if (engine := current._engine) is None or engine.run.connection.is_local:
+    if (engine := current._engine) is None:
         return
     # An error here would make the task dead, although it was probably not revoked.
     with suppress(TaskmeshError):

@@ -378,6 +378,7 @@ class Call:
                 self.run.suspend(REPLAY_NOW)
         if self.is_ordered:
             replay.busy.discard(self)
+            self.scope.has_raced |= is_new and len(self.scope.open_calls) > 1
         self.is_delivered = True
         self.signal.set()
 

@@ -180,11 +180,8 @@ class Engine:
         try:
             if self.journal.state.HasField("stop"):
                 self.journal.obey(self.journal.state.stop)
-            if (
-                self.parts_if_used
-                or self.journal.calls
-                or (self.is_workflow and run.assigned.resumed)
-            ):
+            has_history = self.journal.calls or (self.is_workflow and self.journal.load_error)
+            if self.parts_if_used or has_history:
                 self.parts.scheduler.follow(scope)
             if run.is_closed:
                 raise Interrupted("the run has ended")
@@ -241,10 +238,13 @@ class Engine:
 
     async def _finish(self, replay: Replay, error: BaseException | None, mode: Mode) -> None:
         run = self.run
-        if error is None and not (run.error or run.suspension or self.journal.is_rolling_back):
+        is_done = error is None and not (
+            run.error or run.suspension or self.journal.is_rolling_back
+        )
+        if is_done:
             self._abort_steps(lambda call: not call.is_announced)
         await self._drain(replay, mode)
-        if run.error or run.suspension or run.is_halted or run.is_cancelled():
+        if is_done or run.error or run.suspension or run.is_cancelled():
             return
         if self.journal.is_rolling_back:
             replay.waiting.clear()
@@ -270,11 +270,8 @@ class Engine:
                 call.restart()
         failures = replay.failures_in(error)
         for call in failures:
-            if (
-                call.reversal == pb.REVERSAL_FINAL
-                and replay.has_undos
-                and not call.record.is_resolved
-            ):
+            is_final = call.reversal == pb.REVERSAL_FINAL and not call.record.is_resolved
+            if is_final and replay.has_undos:
                 call.stop(
                     f"step {quoted(call.name)} is final and has failed ({call.error}), so nothing "
                     "before it was undone: fix it and retry the task, or roll back with "

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
@@ -148,8 +148,13 @@ class Journal:
         except TaskmeshError as error:
             self.load_error = error
 
-    async def sync(self, is_refresh: bool = True) -> dict[tuple[int, str], pb.Call]:
-        """Updates the events and the state, and returns the listed calls."""
+    async def sync(
+        self, waits: Sequence[pb.Call] = (), is_refresh: bool = True
+    ) -> dict[tuple[int, str], pb.Call]:
+        """Updates the events and the state, and returns the listed calls.
+
+        :param waits: get their `ready`. Only those that started before the request may use it
+        """
         task, pages = self._run.assigned, list[pb.SyncWorkflowResponse]()
         request = pb.SyncWorkflowRequest(id=task.task_id, fence=task.fence, is_refresh=is_refresh)
         while not pages or request.cursor:
@@ -157,12 +162,18 @@ class Journal:
             request.cursor = pages[-1].next_cursor
             if len(pages) == 1:
                 self._clock_offset_ms = pages[0].now_ms - time.monotonic() * 1000
+        listed: dict[tuple[int, str], pb.Call] = {
+            (one.kind, one.name): one for page in pages for one in page.calls
+        }
         with self._run.lock:
             self.state, self.events = pages[0], {}
+            for wait in waits:
+                if (fresh := listed.get((wait.kind, wait.name))) and fresh.HasField("ready"):
+                    wait.ready.CopyFrom(fresh.ready)
             for event in (one for page in pages for one in page.events):
                 if event.slot not in self._consumed:
                     self.events.setdefault(event.name, []).append(event)
-        return {(one.kind, one.name): one for page in pages for one in page.calls}
+        return listed
 
     async def _require_version(self) -> None:
         if self._durable < 0:

@@ -238,17 +238,12 @@ class Scheduler:
         self._on_change()
 
     async def _refresh(self, calls: list[Call]) -> None:
-        """:param calls: only those that had started before the request can use its response"""
         try:
-            listed = await self._journal.sync()
+            await self._journal.sync([call.record for call in calls])
         except TaskmeshError as error:
             self._journal.give_up(error)
-        with self._run.lock:
-            if self._journal.state.HasField("stop") and not self._run.is_closed:
-                self._journal.obey(self._journal.state.stop)
-            for call in calls:
-                if (record := listed.get((call.kind, call.name))) and record.HasField("ready"):
-                    call.record.ready.CopyFrom(record.ready)
+        if self._journal.state.HasField("stop") and not self._run.is_closed:
+            self._journal.obey(self._journal.state.stop)
 
 
 def _may_do_io(scope: Scope) -> bool:

@@ -33,6 +33,9 @@ class Scope:
         self.owner: object = None
         #: Whether a call has followed something other than an outcome, such as I/O.
         self.is_marked = self.has_overlapped = False
+        #: Whether it has received a new outcome while another call was open. After a retry or a
+        #: deploy, its branches may then reach recorded calls in another order.
+        self.has_raced = False
         #: Whether a timer that the engine cannot see may have cancelled one of its steps.
         self.has_unrecorded_race = False
         self.has_inserted = self.has_timeout = self.is_aborted = False

@@ -52,7 +52,7 @@ class StepCall(Call):
         super().__init__(replay, scope, name, mode)
         self.step, self._function, self.digest = step, function, ""
         self.is_harmless = step.undo in (None, "none") and not step.final
-        self.is_announced = self.has_other_arguments = False
+        self.is_announced = self.is_suspect = False
         self._context = contextvars.copy_context()
         self._try_scope: Scope | None = None
         self._execution: asyncio.Task[None] | None = None
@@ -88,17 +88,19 @@ class StepCall(Call):
         return record.key or step_key(self.run.key_seed, record.key_name, record.key_salt)
 
     def _check_arguments(self, digest: str, is_repeat: bool) -> None:
-        """Only the order tells repeated names apart, so their arguments must not change."""
+        """Only the order tells repeated names apart, so it and their arguments must not change."""
         recorded, self.digest = self.record.digest, digest
-        self.has_other_arguments = "" not in (digest, recorded) and digest != recorded
+        is_unordered = self.scope.has_raced and bool(self.record.status)
+        self.is_suspect = digest != recorded if digest and recorded else is_unordered
         name = self.scope.prefix + self.step.name
         first = self.replay.reached.get((self.kind, shortened(name)))
         if is_repeat or (self.kind, shortened(numbered(name, 2))) in self.journal.calls:
             for call in (first, self):
-                if isinstance(call, StepCall) and call.has_other_arguments:
+                if isinstance(call, StepCall) and call.is_suspect:
                     self.journal.stop(
-                        f"step {quoted(call.name)} repeats a name, and has other arguments than in "
-                        "an earlier run: read the list in a step, and process it with ctx.each"
+                        f"step {quoted(call.name)} repeats a name, and has other arguments or "
+                        "another order than in an earlier run: read the list in a step, and "
+                        "process it with ctx.each"
                     )
 
     def start(self) -> None:

@@ -161,8 +161,11 @@ class Connection:
         return bool(response.created)
 
     async def require_version(self, field: str, version: int) -> None:
-        await until_available(partial(self.mesh.require_version, field, self.retry_for, version))
-        self.known_version = max(self.known_version, version)
+        if self.known_version < version:
+            await until_available(
+                partial(self.mesh.require_version, field, self.retry_for, version)
+            )
+            self.known_version = max(self.known_version, version)
 
     async def read(self, method: Method, request: Any) -> Any:
         call = partial(self.mesh.call, method, lambda _: request, retry_for=self.retry_for)
