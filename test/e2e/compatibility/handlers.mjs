@@ -65,7 +65,8 @@ const HANDLERS = {
   async timer_wins(ctx) {
     let finish = () => {};
     const finished = new Promise((resolve) => (finish = () => resolve("step")));
-    const slow = ctx.step("slow", () => finished);
+    // A task that stops at the next step first waits for this one.
+    const slow = ctx.step("slow", () => Promise.race([finished, sleep(5_000, "step")]));
     const winner = await Promise.race([slow, sleep(200, "timer")]);
     const next = await ctx.step(`after ${String(winner)}`, work);
     finish();

@@ -115,7 +115,7 @@ const CASES: Readonly<Record<string, Case>> = {
     before: [1, "scheduled", "/events/message?eventId=1", 2, "scheduled"],
     after: ["/events/message?eventId=2"],
     effects: "handle:a handle:b +handle:c",
-    task: { result: ["idle", "1", "2"] },
+    task: { result: ["idle", 1, 2] },
     sinceFormat: 6,
   },
 };

@@ -107,11 +107,9 @@ describe.skipIf(!hasHistory)("with the git history", { timeout: 2 * BUILD_TIMEOU
       });
     }
 
-    // The new run races the timer again, so its outcome is not that of the conversion.
+    // The retry removes the problem. The new run races the timer again, and stops for that reason.
     await http.expectOk("POST", `/tasks/${repeated}/retry?fromStep=after%20timer`);
-    expect((await http.waitUntilFinished(repeated)).error?.message).not.toContain(
-      "cannot be converted",
-    );
+    expect((await http.waitUntilFinished(repeated)).error?.message).toContain("after timer");
     await mesh.stop("worker");
     startWorker(oldBuild, "released");
     await http.expectOk("POST", `/tasks/${finishedByOld}/retry`);

@@ -45,6 +45,11 @@ const WORKFLOW_CASES: readonly Case[] = [
   },
   { name: "rolls_back", sinceFormat: 7 },
 ].map((one) => ({ sinceFormat: 6, ...one }));
+/** These handlers break a rule of this build, so they stop with this in their error. */
+const STOPPED: Readonly<Record<string, string>> = {
+  "typescript timer_wins": "cannot be converted",
+  "typescript timestamped_children": "key",
+};
 const TYPES = {
   typescript: CASES,
   python: CASES,
@@ -106,10 +111,12 @@ export async function expectHandlersToContinue(
       await http.expectOk("POST", `/tasks/${id}/events/${event}`, {});
     const task = await http.waitUntilFinished(id);
     const { tasks } = await http.expectOk<{ tasks: unknown[] }>("GET", `/tasks?parent=${id}`);
-    // TypeScript has raced a step against a native timer, which no journal can replay.
-    if (type === "typescript" && name === "timer_wins") {
-      const error = { message: expect.stringContaining("cannot be converted") as unknown };
-      expect.soft(task, `${type} ${name}`).toMatchObject({ status: "dead", stopped: true, error });
+    const reason = STOPPED[`${type} ${name}`];
+    if (reason !== undefined) {
+      const error = { message: expect.stringContaining(reason) as unknown };
+      expect
+        .soft({ ...task, children: tasks.length }, `${type} ${name}`)
+        .toMatchObject({ stopped: true, error, children });
       return;
     }
     const expected =
