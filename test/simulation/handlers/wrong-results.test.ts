@@ -220,6 +220,28 @@ test("a retry of ctx.each repeats only the failed item, which keeps its own resu
   expect(sent).toEqual(["b", "a"]);
 });
 
+test("branches that share a name cannot swap its results in a retry after a rollback", async () => {
+  const [task, provider] = [new SimulatedTask(), new Provider()];
+  const orders =
+    (items: string[], declined?: string): TaskHandler =>
+    (_, ctx) =>
+      Promise.all(
+        items.map(async (item) => {
+          await ctx.step(`charge ${item}`, provider.step("charge"), provider.undo("refund"));
+          const send =
+            item === declined
+              ? () => Promise.reject(new NonRetryableError("no"))
+              : provider.step(`send ${item}`);
+          await ctx.step<unknown>("send", send, { undo: "none" });
+        }),
+      );
+  expect((await task.finish(orders(["a", "b"], "b"))).status).toBe("rolled-back");
+  task.mesh.decide(FactType.RETRIED);
+
+  expect(await task.finish(orders(["b", "a"]))).toEqual(stoppedBy("may have reordered"));
+  expect(provider.actions.filter((action) => action.startsWith("send"))).toEqual(["send a"]);
+});
+
 test("a step cannot take the result of a nested step with the same full name", async () => {
   const outcome = await new SimulatedTask().finish(async (_, ctx) => {
     await ctx.step("a", () => ctx.step("b", () => "nested"));

@@ -119,9 +119,9 @@ export class Invocation extends Effect {
   override admit(): void {
     const { children } = this.run;
     const { id, origin } = children.claim(this.scope, this.#spec);
-    this.takeName(`child:${this.#spec.request.type}:${id}`, "");
+    this.takeName(`child:${this.#spec.request.type}:${id}`);
     // The first call has the child's effect, which must be undone only once.
-    if (this.repeatedName !== undefined) this.reversal = Reversal.NONE;
+    if (this.isRepeat) this.reversal = Reversal.NONE;
     super.admit();
     this.#claim = { id: this.recorded?.childId || id, origin };
     if (children.isStale(this.#claim) && this.recorded?.isResolved !== true)
@@ -194,8 +194,7 @@ export class ChildrenWait extends Operation {
 
   constructor(scope: Scope, descendants: boolean) {
     super(scope, CallKind.CHILDREN);
-    this.takeName("children");
-    this.repeatedName = undefined;
+    this.takeName(`${scope.prefix}children`);
     this.#descendants = descendants;
   }
 

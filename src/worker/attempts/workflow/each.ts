@@ -11,7 +11,7 @@ export class Each<Item> extends Operation {
 
   constructor(scope: Scope, name: string, fn: (item: Item, index: number) => unknown) {
     super(scope, CallKind.EACH);
-    this.takeName(name);
+    this.takeGivenName(name);
     this.#fn = fn;
   }
 

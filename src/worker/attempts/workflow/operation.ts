@@ -37,8 +37,9 @@ export abstract class Operation {
   readonly promise = new CallPromise<unknown>(() => this.run.turns.schedule());
   readonly run: Run;
   name = "";
-  /** The name that it was given, if that had to be numbered. */
-  repeatedName: string | undefined;
+  /** The name that the handler has given it, if any. */
+  given: string | undefined;
+  isRepeat = false;
   /** What earlier runs have recorded about it. */
   recorded: Call | undefined;
   reversal = Reversal.UNSPECIFIED;
@@ -95,7 +96,7 @@ export abstract class Operation {
 
   admit(): void {
     this.recorded = this.run.ledger.find(this.kind, this.name);
-    if (this.isOrdered) this.scope.checkRepeat(this);
+    this.scope.checkRepeat(this);
     if (this.kind !== CallKind.NOW) this.run.noteSeen(this.scope);
     if (this.recorded !== undefined && this.isReplayable(this.recorded))
       this.run.turns.replay(this, this.recorded);
@@ -154,10 +155,13 @@ export abstract class Operation {
     );
   }
 
-  protected takeName(given: string, prefix = this.scope.prefix): void {
-    const { name, isRepeat } = this.scope.names.take(this.kind, prefix + given);
-    this.name = name;
-    if (isRepeat) this.repeatedName = given;
+  protected takeGivenName(given: string): void {
+    this.given = given;
+    this.takeName(this.scope.prefix + given);
+  }
+
+  protected takeName(fullName: string): void {
+    ({ name: this.name, isRepeat: this.isRepeat } = this.scope.names.take(this.kind, fullName));
     if (this.scope.step === undefined) this.run.reached.add(this.id);
   }
 

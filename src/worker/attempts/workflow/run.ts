@@ -194,11 +194,6 @@ export class Run {
     this.waits.clear();
   }
 
-  remove(operation: Operation): void {
-    this.open.delete(operation);
-    operation.scope.open.delete(operation);
-  }
-
   /** The run does not end while the work is in flight. */
   track(work: Promise<unknown>): void {
     this.#work.add(work);
@@ -349,7 +344,10 @@ export class Run {
     if (thrown !== undefined && isOutermost) this.#recordFatal(thrown.error);
     await this.ledger.durable;
     if (this.#ending !== undefined) return;
-    for (const operation of dropped) this.remove(operation);
+    for (const operation of dropped) {
+      this.open.delete(operation);
+      operation.scope.open.delete(operation);
+    }
     this.items.clear();
     this.#settled = undefined;
     this.#hasEnded = this.#isWindingDown = isOutermost;

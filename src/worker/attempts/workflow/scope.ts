@@ -28,6 +28,10 @@ export class Scope {
   unseen: Operation[] = [];
   /** The call after which `ctx.now` is named. */
   latest: Operation | undefined;
+  /** While calls overlap, an outcome that no record has ordered may have let one branch overtake another. */
+  #mayBeReordered = false;
+  /** The names under which it has then reached a recorded call. */
+  #suspectNames: Set<string> | undefined;
   #names: Names | undefined;
 
   /** @param step is set if the scope is the function of a step. Its calls are then nested. */
@@ -76,16 +80,29 @@ export class Scope {
     this.open.add(operation);
   }
 
-  /** Stops the task if the numbers of a repeated name could differ in a replay. */
+  /** Starts the turn in which it receives an outcome. */
+  receive(operation: Operation, isNew: boolean): void {
+    this.open.delete(operation);
+    this.turn = currentTurn();
+    this.#mayBeReordered = (isNew || this.#mayBeReordered) && this.isWaiting;
+  }
+
+  /** Stops the task if the numbers of a repeated name could differ from those of another run. */
   checkRepeat(operation: Operation): void {
-    const given = operation.repeatedName;
-    if (given === undefined || !(this.isMarked || this.hasOverlapped)) return;
-    const problem = this.isMarked
-      ? "after the code has awaited something other than ctx"
-      : "by calls that overlap inside a step";
+    const { kind, name, given, isRepeat, recorded } = operation;
+    if (given === undefined) return;
+    if (this.#mayBeReordered && (recorded?.status || recorded?.key))
+      (this.#suspectNames ??= new Set()).add(given);
+    const isSuspect = this.#suspectNames?.has(given) === true;
+    if (!isRepeat && !(isSuspect && this.run.ledger.find(kind, `${name}#2`))) return;
+    const problem =
+      (this.isMarked && "after the code has awaited something other than ctx") ||
+      (this.hasOverlapped && "by calls that overlap inside a step") ||
+      (isSuspect && "by branches that a retry or a deploy may have reordered");
+    if (problem === false) return;
     operation.stop(
-      `the name "${given}" is repeated ${problem}, so a replay could give one call another's result: read the list ` +
-        "inside a step and process it with ctx.each, or put the item's ID in the name. Then deploy and retry the task",
+      `the name "${given}" is repeated ${problem}, so one call could get another's result: read the list inside a ` +
+        "step and process it with ctx.each, or put the item's ID in the name. Then deploy and retry the task",
     );
   }
 

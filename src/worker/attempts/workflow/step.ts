@@ -10,7 +10,6 @@ import { Effect, type Outcome } from "./operation.js";
 import type { Scope } from "./scope.js";
 import { type StepFunction, StepTry } from "./step-try.js";
 import { serializeError, sourcesOf } from "./stored-errors.js";
-import { currentTurn } from "./turn.js";
 
 /** A longer backoff is a wait, which frees the task's slot. */
 const MAX_PAUSE_MS = 1_000;
@@ -155,7 +154,7 @@ export class Step extends Retried {
 
   constructor(scope: Scope, name: string, fn: StepFunction, policy: StepPolicy) {
     super(scope, CallKind.STEP, fn, policy);
-    this.takeName(name);
+    this.takeGivenName(name);
   }
 
   protected override get isAnnounced(): boolean {
@@ -186,7 +185,7 @@ export class NestedStep extends Retried {
 
   constructor(scope: Scope, name: string, fn: StepFunction, policy: StepPolicy) {
     super(scope, CallKind.STEP, fn, policy);
-    this.takeName(name);
+    this.takeGivenName(name);
   }
 
   protected override get mayRetry(): boolean {
@@ -216,8 +215,7 @@ export class NestedStep extends Retried {
     const { run, scope } = this;
     if (this.#outcome === undefined && scope.step?.isLive === true) await this.retry();
     await run.ledger.durable;
-    scope.open.delete(this);
-    scope.turn = currentTurn();
+    scope.receive(this, false);
     if (this.#outcome !== undefined && !run.ledger.isBroken) this.deliver(this.#outcome);
     else {
       if (run.ledger.isBroken) scope.step?.discard();

@@ -46,7 +46,7 @@ export class Sleep extends TimedWait {
 
   constructor(scope: Scope, name: string, length: { delayMs: number } | { wakeAtMs: number }) {
     super(scope, CallKind.SLEEP);
-    this.takeName(name);
+    this.takeGivenName(name);
     this.#length = length;
     this.digest = "delayMs" in length ? `${length.delayMs}` : `@${length.wakeAtMs}`;
   }
@@ -81,7 +81,7 @@ export class EventWait extends TimedWait {
 
   constructor(scope: Scope, event: string, timeoutMs: number | undefined) {
     super(scope, CallKind.EVENT);
-    this.takeName(event);
+    this.takeGivenName(event);
     this.#event = event;
     this.#timeoutMs = timeoutMs;
   }
@@ -125,7 +125,7 @@ export class Now extends Operation {
   }
 
   override admit(): void {
-    this.takeName(this.#previous?.name ?? `${this.scope.prefix}start`, "");
+    this.takeName(this.#previous?.name ?? `${this.scope.prefix}start`);
     super.admit();
   }
 
@@ -142,7 +142,7 @@ export class Now extends Operation {
 export class Patch extends Operation {
   constructor(scope: Scope, name: string) {
     super(scope, CallKind.PATCH);
-    this.takeName(name);
+    this.takeGivenName(name);
   }
 
   get applies(): boolean {

@@ -5,7 +5,6 @@ import { afterMicrotasks } from "../builtins.js";
 import type { Operation, Outcome } from "./operation.js";
 import type { Request } from "./requests.js";
 import type { Run } from "./run.js";
-import { currentTurn } from "./turn.js";
 
 interface Delivery {
   readonly operation: Operation;
@@ -101,8 +100,11 @@ export class Turns {
     if (next.order === Infinity && !run.waits.mayBeDue) this.#start();
     if (next.sequence > run.ledger.durableSequence || run.isEnding) return;
     this.#deliveries.splice(index, 1);
-    this.hasDeliveredNew ||= next.order === Infinity;
-    this.#deliver(next.operation, () => next.operation.deliver(next.outcome));
+    this.#deliver(
+      next.operation,
+      () => next.operation.deliver(next.outcome),
+      next.order === Infinity,
+    );
   }
 
   /** Returns false if the calls must wait for a read. */
@@ -135,11 +137,12 @@ export class Turns {
     return true;
   }
 
-  #deliver(operation: Operation, settle: () => void): void {
+  #deliver(operation: Operation, settle: () => void, isNew = false): void {
     if (!this.#run.isEnding && !operation.isDropped) {
       this.number += 1;
-      this.#run.remove(operation);
-      operation.scope.turn = currentTurn();
+      this.hasDeliveredNew ||= isNew;
+      this.#run.open.delete(operation);
+      operation.scope.receive(operation, isNew);
       settle();
     }
     this.schedule();
