@@ -26,7 +26,7 @@ describe("python-async on asyncio's default loop", () => {
   suite.describeCases("python-async", casesFor("python-async", "workflow"), ["--default-loop"]);
 });
 
-// A full Redis rejects the events and retries of a script.
+// A full Redis rejects the events and retries of a script. These cases start together, so none may depend on time.
 test.for(SDKS)(
   "%s: cases without a script have the same outcomes on a full Redis",
   async (sdk, context) => {
@@ -34,7 +34,10 @@ test.for(SDKS)(
     const target = await suite.deploy(context, sdk);
     context.onTestFinished(() => target.deployment.close());
     const cases = CASES.filter(
-      ([, spec]) => !spec.script && !spec.task?.deadlineMs && canRun(sdk, "workflow", spec),
+      ([, spec]) =>
+        !spec.script &&
+        !/"(?:deadline|timeout)Ms"|"clock"/.test(JSON.stringify(spec)) &&
+        canRun(sdk, "workflow", spec),
     );
     await target.client.queues.pause("default");
     const { pending } = await mesh.http.counts();

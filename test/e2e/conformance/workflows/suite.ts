@@ -9,13 +9,14 @@ import type { Case, HandlerKind, Sdk } from "./case.js";
 import { checkCase } from "./check-case.js";
 import { Deployment, type DeploymentOptions } from "./deployment.js";
 import type { Target } from "./run.js";
-import { checkOrder, type Verdict } from "./sagas/check-order.js";
+import { checkOrder } from "./sagas/check-order.js";
 import { generateOrder } from "./sagas/orders.js";
 
 export const SDKS = ["typescript", "python-async", "python-blocking"] as const;
 export type CaseTest = readonly [name: string, handler: HandlerKind, spec: Case];
 
-const CONCURRENT_ORDERS = 40;
+/** With more tasks at once, a busy machine would exceed the timeouts of their steps. */
+const CONCURRENCY = 24;
 /** Each kill also interrupts the other orders, at whatever point they have reached. */
 const REQUESTS_PER_KILL = 100;
 const LONG_TEST_MS = 1_200_000;
@@ -55,20 +56,21 @@ export class Suite {
 
   /** The first test starts all the selected cases, and each test awaits its own. */
   describeCases(sdk: Sdk, cases: readonly CaseTest[], flags: readonly string[] = []): void {
-    describe("cases", { concurrent: false }, () => {
+    describe("cases", { concurrent: false, timeout: LONG_TEST_MS }, () => {
       let target: Target | undefined;
-      const checks = new Map<string, Promise<void>>();
+      let checks = new Map<string, Promise<void>>();
       afterAll(() => target?.deployment.close());
 
       for (const [name] of cases)
         test(name, async (context) => {
           if (target === undefined) {
             target = await this.deploy(context, sdk, { flags });
-            const selected = context.task.suite?.tasks.filter(({ mode }) => mode !== "skip");
-            for (const [other, handler, spec] of cases)
-              if (selected?.some((one) => one.name === other))
-                checks.set(other, checkCase(target, handler, spec));
-            void Promise.allSettled(checks.values());
+            const tests = context.task.suite?.tasks.filter(({ mode }) => mode !== "skip");
+            const selected = new Set(tests?.map((one) => one.name));
+            checks = startCases(
+              target,
+              cases.filter(([other]) => selected.has(other)),
+            );
           }
           await (checks.get(name) ?? expect.unreachable("the case has not started"));
         });
@@ -86,28 +88,62 @@ export class Suite {
         { length: Number(process.env["RUNS"] ?? runs) },
         (_, index) => first + index,
       );
-      const queue = seeds.values();
-      const verdicts = new Map<number, Verdict>();
+      const limit = limiter(CONCURRENCY);
 
-      await Promise.all(
-        Array.from({ length: CONCURRENT_ORDERS }, async () => {
-          for (const seed of queue)
-            verdicts.set(seed, await checkOrder(target, generateOrder(seed, sdk)));
-        }),
+      const verdicts = await Promise.all(
+        seeds
+          .map((seed) => generateOrder(seed, sdk))
+          .map(async (order) => ({
+            seed: order.seed,
+            ...(await limit(() => checkOrder(target, order))),
+            order,
+          })),
       );
 
-      const failures = [...verdicts]
-        .filter(([, { violations }]) => violations.length > 0)
-        .map(([seed, verdict]) =>
-          JSON.stringify({ seed, ...verdict, order: generateOrder(seed, sdk) }),
-        );
+      const failures = verdicts
+        .filter(({ violations }) => violations.length > 0)
+        .map((verdict) => JSON.stringify(verdict));
       expect(failures.length, failures.slice(0, 10).join("\n\n")).toBe(0);
       if (seeds.length < runs) return;
-      const statuses = [...verdicts.values()].flatMap(({ endings }) =>
-        endings.map(({ status }) => status),
-      );
+      const statuses = verdicts.flatMap(({ endings }) => endings.map(({ status }) => status));
       expect(new Set(statuses)).toEqual(new Set(["completed", "dead", "cancelled", "stopped"]));
       expect(target.deployment.kills).toBeGreaterThan(0);
     });
   }
+}
+
+/** The cases with a kill run last and together, so that one kill serves them all. */
+function startCases(target: Target, cases: readonly CaseTest[]): Map<string, Promise<void>> {
+  const limit = limiter(CONCURRENCY);
+  const hasKill = ([, , { script = [] }]: CaseTest) =>
+    script.some((action) => action.do === "kill");
+  const checks = new Map<string, Promise<void>>();
+  for (const [name, handler, spec] of cases.filter((one) => !hasKill(one)))
+    checks.set(
+      name,
+      limit(() => checkCase(target, handler, spec)),
+    );
+  const others = Promise.allSettled(checks.values());
+  for (const [name, handler, spec] of cases.filter(hasKill))
+    checks.set(
+      name,
+      others.then(() => checkCase(target, handler, spec)),
+    );
+  // Each rejection is reported by its own test, later.
+  void Promise.allSettled(checks.values());
+  return checks;
+}
+
+function limiter(concurrency: number): <T>(work: () => Promise<T>) => Promise<T> {
+  const waiting: (() => void)[] = [];
+  let free = concurrency;
+  return async (work) => {
+    if ((free -= 1) < 0) await new Promise<void>((resolve) => waiting.push(resolve));
+    try {
+      return await work();
+    } finally {
+      free += 1;
+      waiting.shift()?.();
+    }
+  };
 }

@@ -94,7 +94,7 @@ export const DEPLOYS: Cases = {
   "parallel branches that share a name do not swap it after a deploy": {
     ...redeployed(
       parallel(list("a", "b"), SEND),
-      parallel(list("a", "b"), [when(value("{item}"), "a", sleep("nap", 2_000), A), SEND]),
+      parallel(list("a", "b"), [when(value("{item}"), "a", event("later"), A), SEND]),
     ),
     log: [["send a", "send b"], "a"],
     outcome: stopped(/send.*each/s),

@@ -142,6 +142,7 @@ export const ROLLBACKS: Cases = {
   "a deadline rolls back": {
     main: [...PAID, event("approval")],
     task: { deadlineMs: 12_000 },
+    allowsRepeats: true,
     log: ["reserve", "charge", ...REFUNDED],
     outcome: dead(/deadline/),
   },

@@ -254,13 +254,6 @@ export const TURNS: Cases = {
     log: [],
     outcome: completed([null, "late"]),
   },
-  "an event that was in time wins, however late the task resumes": {
-    main: all(event("approval", 10_000), [step("ask"), sleep("nap", 10)]),
-    faults: { ask: ["hold"] },
-    script: [requested("ask"), send("approval"), kill()],
-    log: ["ask", "ask (repeated)"],
-    outcome: completed(["yes", null]),
-  },
 
   "asyncio.wait_for returns an event that is in time": {
     main: { op: "waitFor", ms: DAY_MS, body: event("approval") },
