@@ -15,6 +15,7 @@ import {
   CallStatus,
   type ListKnownChildrenRequest,
   type ListKnownChildrenResponse,
+  type ReadyOutcome,
   type ReceivedEvent,
   type Stop,
   type SyncWorkflowRequest,
@@ -71,10 +72,11 @@ export interface WorkflowReadsParts {
 /** The children of a journal's open invocations, once the mesh has cancelled or retried those that need it. */
 interface Invocations {
   /** By the name of the call. */
-  readonly children: ReadonlyMap<string, InvokedChild & { readonly verdict: Verdict }>;
+  readonly children: ReadonlyMap<string, JudgedChild>;
   readonly stop: Stop | undefined;
 }
 
+type JudgedChild = InvokedChild & { readonly verdict: Verdict };
 type Item = Call | ReceivedEvent;
 
 export class NodeWorkflowReads implements WorkflowReads {
@@ -189,23 +191,18 @@ export class NodeWorkflowReads implements WorkflowReads {
   }
 
   /** Cancels or retries the invoked children that need it, and finds the one that stops the task. */
-  async #direct(
-    stored: StoredJournal,
-    { fence, within }: SyncWorkflowRequest,
-  ): Promise<Invocations> {
+  async #direct(stored: StoredJournal, request: SyncWorkflowRequest): Promise<Invocations> {
     const { reader } = this.#parts;
-    const read = async () =>
+    const read = async (): Promise<JudgedChild[]> =>
       (await invokedChildren(reader, stored)).map((child) => ({
         ...child,
-        verdict: verdictOn(stored, child, within?.queues),
+        verdict: verdictOn(stored, child, request.within?.queues),
       }));
     let children = await read();
     const stops: (Stop | undefined)[] = [];
     const changed = children.filter(({ verdict }) => verdict === "cancel" || verdict === "retry");
     for (const chunk of chunksOf(changed, CHANGES_IN_FLIGHT))
-      stops.push(
-        ...(await Promise.all(chunk.map((child) => this.#change(stored.id, fence, child)))),
-      );
+      stops.push(...(await Promise.all(chunk.map((child) => this.#change(request, child)))));
     if (changed.length > 0) children = await this.#read(read);
     const reachable = children.filter(({ verdict }) => verdict !== "unreachable");
     const [stoppedId] = await stoppedChildren(reader, stored, reachable);
@@ -224,18 +221,17 @@ export class NodeWorkflowReads implements WorkflowReads {
     };
   }
 
-  /** Returns a stop if the child cannot be retried. */
+  /** A retry also restores what was cancelled with the child. Returns a stop if it is rejected. */
   async #change(
-    parentId: string,
-    parentFence: number,
-    child: InvokedChild & { verdict: Verdict },
+    { id: parentId, fence: parentFence, within }: SyncWorkflowRequest,
+    child: JudgedChild,
   ): Promise<Stop | undefined> {
     const { leader, reader } = this.#parts;
     const { id, call, verdict } = child;
     try {
       await (verdict === "cancel"
         ? leader.cancel({ id })
-        : leader.retry({ id, parentFence, asOfMs: call.reopenedAtMs }));
+        : leader.retry({ id, parentFence, within, dependents: true, asOfMs: call.reopenedAtMs }));
       return undefined;
     } catch (error) {
       if (!(error instanceof QueueError)) throw error;
@@ -257,7 +253,7 @@ export class NodeWorkflowReads implements WorkflowReads {
     now: { readonly index: number; readonly atMs: number },
   ): Promise<Item[]> {
     const { reader } = this.#parts;
-    const childOf = (item: Item) =>
+    const childOf = (item: Item): JudgedChild | undefined =>
       isCall(item) && item.kind === CallKind.INVOKE ? children.get(item.name) : undefined;
     const finishedIds = items
       .map(childOf)
@@ -272,7 +268,7 @@ export class NodeWorkflowReads implements WorkflowReads {
         isCall(item) && item.kind === CallKind.CHILDREN
           ? stored.journal.find(item.kind, item.name)
           : undefined;
-      let ready;
+      let ready: ReadyOutcome | undefined;
       if (child?.verdict === "finished") {
         const result = results.get(child.id);
         if (result === undefined) break;
@@ -313,10 +309,7 @@ async function recordedStopOf({
   return { kind: stop.fact.kind, name: stop.fact.name, reason, isRecorded: true };
 }
 
-function stopForVerdict(
-  parentId: string,
-  child: InvokedChild & { verdict: Verdict },
-): Stop | undefined {
+function stopForVerdict(parentId: string, child: JudgedChild): Stop | undefined {
   if (child.verdict === "unreachable")
     return stopAtInvocation(
       parentId,

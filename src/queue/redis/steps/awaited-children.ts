@@ -103,9 +103,10 @@ export async function outcomeOfChildren(
         failed[id] = TaskStatus[state.status].toLowerCase();
       outcome.atMs = Math.max(outcome.atMs, state.finishedAtMs);
     }
-    if (Object.keys(failed).length < dead + cancelled) return undefined;
   }
-  const value = JSON.stringify({ ...children, index: now.index, failed });
+  // The counts can be newer than the read's index, and must cover the same descendants as a listing up to it.
+  const index = Math.max(now.index, stored.state.changedIndex);
+  const value = JSON.stringify({ ...children, index, failed });
   return { ...outcome, type: FactType.COMPLETED, value, hasFailures };
 }
 

@@ -1,6 +1,8 @@
 // Tests that the leader acknowledges a step only if it knows that the step took effect.
 import { describe, expect, test } from "vitest";
 import { StepKind, type StepWrite } from "../../../../src/gen/mesh/v1/steps.js";
+import { factOf } from "../../../../src/contract/workflow/journal.js";
+import { CallKind, FactType } from "../../../../src/gen/mesh/v1/workflow.js";
 import { Reserve } from "../../../../src/queue/leader/requests/reserve.js";
 import { FlowController } from "../../../../src/queue/leader/requests/flow-controller.js";
 import {
@@ -51,6 +53,23 @@ test.each([
   ["over-limit", "too_many_items"],
 ] as const)("a committed step that is %s is rejected", async (verdict, code) => {
   expect(await recorderWith(verdict).record(REQUEST)).toMatchObject([{ code }]);
+});
+
+const FACT: StepWrite = {
+  ...{ ...STEP, kind: StepKind.FACT, name: "" },
+  fact: factOf({ type: FactType.COMPLETED, sequence: 1, kind: CallKind.STEP, name: "x" }),
+};
+
+test("facts wait for mesh version 9", async () => {
+  const recorder = recorderWith("stored", { version: () => 8 });
+  await expect(recorder.record({ steps: [FACT], queues: [] })).rejects.toMatchObject({
+    code: "not_upgraded",
+  });
+});
+
+test("the facts of a first attempt are acknowledged without Redis", async () => {
+  const recorder = recorderWith(undefined, { startIndex: 0 });
+  expect(await recorder.record({ steps: [FACT], queues: [] })).toEqual([undefined]);
 });
 
 test("a lost reply from Redis is not an acknowledgement", async () => {
