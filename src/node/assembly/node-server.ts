@@ -120,13 +120,7 @@ export async function serveNode(
   const submissions = new SubmissionForwarder(tasks, forwarder, failover);
   const tokens = replicateTokens(parts, node, forwarder);
   const { leader, ...calls } = stepCalls(tasks, forwarder);
-  const workflows = new NodeWorkflowReads({
-    reader: node.redis.reader,
-    waitForAcknowledged: () => reads.waitForAcknowledged(),
-    leader,
-    version: () => node.machine.version.active,
-    now,
-  });
+  const workflows = createWorkflowReads(node, reads, leader);
   const routing = { forwarder, reads, log };
   // Monitoring calls must report an outage instead of avoiding it.
   const waiting = { ...routing, failover, fitness };
@@ -208,14 +202,28 @@ function stepCalls(
       cancel: (request) => change("cancelTask", request),
       retry: (request) => change("retryTask", request),
       takeBack: (request) =>
-        onLeader("listTaskSteps", request, async ({ id, fence }) => {
+        onLeader("listTaskSteps", request, ({ id, fence }) => {
           tasks.takeBack(id, fence);
-          throw attemptFinishedError(id, fence);
+          return Promise.reject(attemptFinishedError(id, fence));
         }),
     },
     recordSteps: (request) =>
       onLeader("recordSteps", request, (one) => tasks.recordSteps(one, DEFAULT_CALL_TIMEOUT_MS)),
   };
+}
+
+function createWorkflowReads(
+  { redis, machine, now }: Consensus,
+  reads: NodeTaskReads,
+  leader: LeaderCalls,
+): WorkflowReads {
+  return new NodeWorkflowReads({
+    reader: redis.reader,
+    waitForAcknowledged: () => reads.waitForAcknowledged(),
+    leader,
+    version: () => machine.version.active,
+    now,
+  });
 }
 
 function localReads(node: Consensus, selfWatch: ServedParts["selfWatch"]): LocalNodeReads {

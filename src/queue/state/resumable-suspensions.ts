@@ -1,4 +1,4 @@
-// The suspended tasks whose worker may still have the run in memory. Every node keeps the list as it
+// The suspended tasks whose worker of release 0.6 may still have the run in memory. Every node keeps the list as it
 // applies the log, so a new leader has it. It is bounded and may be incomplete: nothing that applies
 // the log may depend on it.
 import { wakeEventOf } from "../../contract/input/request-limits.js";

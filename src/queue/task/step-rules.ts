@@ -48,7 +48,7 @@ function checkFact(fact: Fact, value: string): void {
   );
   requireThat(fact.sequence > 0, "fact.sequence", "must start at 1");
   requireThat(
-    reversal >= 0 && reversal in Reversal,
+    reversal !== Reversal.UNRECOGNIZED && reversal in Reversal,
     "fact.reversal",
     "is not a valid mesh.v1.Reversal",
   );

@@ -1,5 +1,5 @@
-// Routes a resumed task back to the worker that suspended it, which can then continue the run instead of
-// replaying it. After its wake event or a step's backoff, it waits briefly for a slot on that worker. It waits
+// Routes a resumed task back to the worker of release 0.6 that suspended it, which can then continue the run instead
+// of replaying it. After its wake event or a step's backoff, it waits briefly for a slot on that worker. It waits
 // outside the pending set, so it blocks no other task. Queue limits apply afterwards as usual.
 import { isEligible } from "../../balancing/policy.js";
 import type { PendingSet } from "../../pending/pending-set.js";

@@ -1,4 +1,4 @@
-// Wakes the tasks that a worker suspended shortly before it exited. Their runs may have been waiting for a
+// Wakes the tasks that a worker of release 0.6 suspended shortly before it exited. Their runs may have been waiting for a
 // native timer or for I/O, which only a replay restarts. The wake event is in the log, so a later leader does
 // not repeat it.
 import { STEP_LIMITS } from "../../../contract/input/request-limits.js";

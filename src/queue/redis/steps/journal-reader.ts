@@ -112,13 +112,19 @@ function stoppedCallOf(journal: Journal, id: string): CallName | undefined {
     : { kind: stop.kind, name: stop.name };
 }
 
+interface PageHeader {
+  readonly state: Buffer;
+  readonly count: number;
+  readonly knownEvents: number;
+}
+
 async function readRecords(
   keyspace: Keyspace,
   id: string,
   length: number | undefined,
 ): Promise<{ state: RunState; knownEvents: number; records: StepRecord[] } | undefined> {
   const records: StepRecord[] = [];
-  const readPage = async (last = Infinity) => {
+  const readPage = async (last = Infinity): Promise<PageHeader | undefined> => {
     const args = [
       id,
       records.length + 1,

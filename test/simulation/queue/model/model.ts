@@ -282,7 +282,10 @@ export class Model {
   #recordStep(step: StepWrite): void {
     const { tasks } = this;
     const { taskId, fence } = step;
-    if (step.fact?.type === FactType.STOPPED) return this.#recordStop(step);
+    if (step.fact?.type === FactType.STOPPED) {
+      this.#recordStop(step);
+      return;
+    }
     const task = fence === 0 ? tasks.byId.get(taskId) : this.#owned(step);
     if (task === undefined || task.status === "completed" || task.status === "cancelled") return;
     if (fence === 0) {
