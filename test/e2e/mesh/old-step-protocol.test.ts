@@ -335,7 +335,11 @@ test("a retry from a step lists what it discards, and moved events can still be 
 
 function declareUndo(run: TaskToRun): Promise<string[]> {
   const name = `taskmesh:undoable:${run.fence}:1:charge`;
-  return recordSteps(run, [{ kind: StepKind.UNDOABLE, name, value: '"charge"' }, {}]);
+  return recordSteps(run, [
+    { kind: StepKind.UNDOABLE, name, value: '"charge"' },
+    {},
+    { name: "taskmesh:workflow" },
+  ]);
 }
 
 /** Dies of a step's final error. */
@@ -384,6 +388,7 @@ test("a cancelled task finishes only after its rollback, which further cancellat
   expect((await listStepsForReplay(run, true)).steps).toMatchObject([
     { kind: StepKind.RUN, value: '"charge"' },
     { name: "charge" },
+    { name: "taskmesh:workflow" },
     { attempt: 0 },
   ]);
   suspend(run, { rolledBack: true, snoozeMs: 0 });
