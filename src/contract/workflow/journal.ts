@@ -163,11 +163,11 @@ export class Journal {
     if (call.position === Infinity) this.#moveToEnd(call);
   }
 
-  /** An old record can have the outcome of a child without its start. */
+  /** Old records can have the outcome of a child without its start, which must then have preceded any open rollback. */
   #recordChild(call: CallState, { type, childId }: Fact): void {
     if (childId === "" || (type !== FactType.STARTED && this.#invocations.has(childId))) return;
     call.firstChildId ||= childId;
-    this.#invocations.set(childId, { call, at: this.#length });
+    this.#invocations.set(childId, { call, at: this.isRollingBack ? 0 : this.#length });
   }
 
   #moveToEnd(call: CallState): void {

@@ -415,9 +415,9 @@ test("a failed undo stops its task, and a retry ends with the original error", a
 
   expect(await mesh.http.waitUntilFinished(id)).toMatchObject({
     status: "dead",
-    error: { stack: "at ship" },
     rollback: { state: "finished" },
   });
+  expect(await output("task", id)).toContain("at ship");
 });
 
 test("a retry from a step warns if it abandons a failed rollback", async () => {

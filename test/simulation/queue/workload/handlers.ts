@@ -37,7 +37,7 @@ export const stepRecorder =
       kind,
       name,
       durationMs,
-      value: kind === StepKind.RUN ? payload(random) : "",
+      value: kind === StepKind.RUN ? payload(random) : kind === StepKind.UNDOABLE ? '"charge"' : "",
     };
     const [error] = await client.call(({ leader }) =>
       leader.steps.record({ steps: [{ ...step }], queues: [] }),

@@ -355,6 +355,7 @@ describe("a child", () => {
 
   test("belongs to a rollback until its call starts again", () => {
     expect(journalOf(...cancelled).isRolledBack(CHILD)).toBe(true);
+    expect(journalOf(ROLLBACK, invoke(FAILED, { childId: CHILD })).isRolledBack(CHILD)).toBe(true);
     expect(journalOf(...cancelled, invoke(STARTED)).isRolledBack(CHILD)).toBe(false);
   });
 });
