@@ -126,8 +126,6 @@ class LocalMesh(MemoryMesh):
                 else:
                     work = self._run_task(task, stored, Mode.BLOCKING)
                     await self._app._run_in_thread(partial(block_on, work))
-            while is_outermost and self._is_eager and self._unstarted:
-                await self._run(list(self._unstarted), mode)
         for stored, error in deaths if is_outermost and self._propagate else ():
             if not self._is_awaited(stored):
                 raise error
