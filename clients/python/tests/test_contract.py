@@ -69,6 +69,7 @@ def test_task_info_equals_the_http_response() -> None:
             "external_id": None,
             "job": None,
             "rollback": None,
+            "stopped": False,
             "waiting_for": None,
             **pythonic(http("GET", f"/tasks/{id}")),
         }
@@ -88,7 +89,7 @@ def test_task_info_reads_every_field() -> None:
 
 
 def test_every_submission_field_has_an_option() -> None:
-    assert set(WIRE_FIELDS) == set(Options.__annotations__) - {"key", "child", "undo"}
+    assert set(WIRE_FIELDS) == set(Options.__annotations__) - {"key", "child", "undo", "final"}
     sent = {field for field, _, _ in WIRE_FIELDS.values()}
     wire_fields = set(SubmitTaskRequest.DESCRIPTOR.fields_by_name)
     without_option = {
@@ -101,6 +102,7 @@ def test_every_submission_field_has_an_option() -> None:
         "writer",
         "detached",
         "within",
+        "origin",
     }
     without_option |= {"accepts_unknown_type", "declares_queue", "matches_finished", "large_data"}
     assert sent == wire_fields - without_option
@@ -122,7 +124,7 @@ def imports_by_module() -> dict[str, set[str]]:
 
 def test_imports_form_no_cycle() -> None:
     # Some modules of these packages name each other in annotations.
-    exempt = ("celery.", "django.", "steps.replay.")
+    exempt = ("celery.", "django.")
     imports = {
         name: used for name, used in imports_by_module().items() if not name.startswith(exempt)
     }

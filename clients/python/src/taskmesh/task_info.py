@@ -156,12 +156,19 @@ class SuspensionInfo:
     wake_at: datetime | None
     #: With `children`: whether it waits for all their descendants too.
     descendants: bool = False
+    #: The steps that wait for their next try.
+    retries: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, waits: task_pb2.TaskSuspension) -> SuspensionInfo:
         wake_at = time_of(waits.wake_at_ms) if waits.HasField("wake_at_ms") else None
         return cls(
-            tuple(waits.sleeps), tuple(waits.events), waits.children, wake_at, waits.descendants
+            tuple(waits.sleeps),
+            tuple(waits.events),
+            waits.children,
+            wake_at,
+            waits.descendants,
+            tuple(waits.retries),
         )
 
 
