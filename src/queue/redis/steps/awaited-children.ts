@@ -25,7 +25,7 @@ export interface InvokedChild {
   readonly state: RunState | undefined;
 }
 
-export function openCalls({ journal }: StoredJournal, kind: CallKind): CallState[] {
+function openCalls({ journal }: StoredJournal, kind: CallKind): CallState[] {
   return journal.calls.filter((call) => call.kind === kind && call.status === CallStatus.OPEN);
 }
 
