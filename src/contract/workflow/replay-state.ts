@@ -87,6 +87,7 @@ function callOf(state: CallState): Call {
     childId: childIdOf(state),
     isResolved: state.isResolved,
     isSeen: state.isSeen,
+    isUncertain: state.isUncertain || (state.isTrying && kind === CallKind.STEP),
     hasFailures: state.end?.fact.hasFailures === true,
   };
 }
