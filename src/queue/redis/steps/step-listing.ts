@@ -69,7 +69,11 @@ function stepsOf(stored: StoredJournal, fromStep: string | undefined): Item[] {
       : (oldPositionOf(stored, fromStep) ?? journal.positionOf(fromStep));
   if (fromStep !== undefined && from === undefined) throw unknownStepError(id, fromStep);
   const unconsumed = new Map(events.map((event) => [event.slot, event]));
-  const calls = journal.calls.filter(isListed).map((call): Item => {
+  // A wait for children has no name in a task without facts, so a retry could not start from it.
+  const listed = journal.calls.filter(
+    (call) => isListed(call) && (stored.hasFacts || call.kind !== CallKind.CHILDREN),
+  );
+  const calls = listed.map((call): Item => {
     const event = unconsumed.get(call.end?.fact.slot ?? oldSlotOf(stored, call, unconsumed));
     unconsumed.delete(event?.slot ?? "");
     const discarded = from === undefined ? undefined : call.position >= from;
