@@ -19,14 +19,20 @@ NO_UNDO: dict[str, Any] = {"undo": "none"} if BUILD == "current" else {}
 app = App()
 
 
+def log_effect(name: str) -> int:
+    """Returns how often the task has had it before."""
+    ctx = current_task()
+    count = EFFECTS.read_text().count(json.dumps([ctx.id, name])[:-1])
+    with EFFECTS.open("a") as file:
+        file.write(json.dumps([ctx.id, name, BUILD, getattr(ctx, "idempotency_key", "")]) + "\n")
+    return count
+
+
 def effect(name: str, *plan: str) -> Callable[..., Awaitable[str]]:
     """:param plan: what its first calls do"""
 
     async def run(*_: object) -> str:
-        ctx = current_task()
-        count = EFFECTS.read_text().count(json.dumps([ctx.id, name])[:-1])
-        with EFFECTS.open("a") as file:
-            file.write(json.dumps([ctx.id, name, BUILD, getattr(ctx, "idempotency_key", "")]) + "\n")
+        count = log_effect(name)
         if plan[count : count + 1] == ("fail",):
             raise RuntimeError(f"{name} failed")
         if plan[count : count + 1] == ("hang",):
@@ -57,7 +63,10 @@ async def interrupted_step(ctx: CurrentTask) -> object:
 
 async def interrupted_nested_step(ctx: CurrentTask) -> object:
     async def outer() -> list[str]:
-        return [await ctx.astep("first", effect("first")), await ctx.astep("second", effect("second", "hang"))]
+        return [
+            await ctx.astep("first", effect("first")),
+            await ctx.astep("second", effect("second", "hang")),
+        ]
 
     return await ctx.astep("outer", outer)
 
@@ -97,7 +106,10 @@ async def from_step(ctx: CurrentTask) -> object:
 
 async def dead_step(ctx: CurrentTask) -> object:
     step = Step("ship", max_attempts=2, backoff=taskmesh.Backoff(0.001))
-    return [await ctx.astep("load", effect("load")), await ctx.astep(step, effect("ship", "fail", "fail", "fail"))]
+    return [
+        await ctx.astep("load", effect("load")),
+        await ctx.astep(step, effect("ship", "fail", "fail", "fail")),
+    ]
 
 
 async def cancelled_after_waits(ctx: CurrentTask) -> object:

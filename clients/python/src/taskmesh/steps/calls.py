@@ -33,6 +33,8 @@ PASSIVE_KINDS = (pb.CALL_KIND_SUBMIT, pb.CALL_KIND_NOW, pb.CALL_KIND_PATCH, pb.C
 #: Ends a run of the test harness after a new outcome.
 REPLAY_NOW = Suspension(snooze_ms=0)
 
+TIMED_KINDS = pb.CALL_KIND_SLEEP, pb.CALL_KIND_EVENT, pb.CALL_KIND_TIMER
+
 
 class Replay:
     """The calls of one run, by state. Hold the run's lock."""
@@ -378,9 +380,15 @@ class Call:
                 self.run.suspend(REPLAY_NOW)
         if self.is_ordered:
             replay.busy.discard(self)
-            self.scope.has_raced |= is_new and len(self.scope.open_calls) > 1
+            self.scope.has_raced |= is_new and self._may_reorder_branches()
         self.is_delivered = True
         self.signal.set()
+
+    def _may_reorder_branches(self) -> bool:
+        """The mesh's times decide a race of known waits, which earlier releases did not record."""
+        calls = self.scope.open_calls
+        is_known = self.is_listed or self.kind == pb.CALL_KIND_EVENT
+        return len(calls) > 1 and not (is_known and all(one.kind in TIMED_KINDS for one in calls))
 
     def abandon(self) -> None:
         """The handler no longer awaits it. A wait then consumes no event."""
