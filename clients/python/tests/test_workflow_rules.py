@@ -442,7 +442,7 @@ def test_the_items_of_a_def_handler_run_in_threads_and_suspend_together(app: App
     ("options", "problem"),
     [
         ({"key": len}, "two items have the key '1'"),
-        ({"key": list}, "key must return a string or an integer"),
+        ({"key": list}, "key must return a string, an integer or a UUID"),
         ({"key": str, "concurrency": 0}, "concurrency must be"),
     ],
 )

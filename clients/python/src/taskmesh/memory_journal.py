@@ -20,7 +20,6 @@ class MemoryJournal:
         self.known_events = self._length = 0
         #: The error that has started the active rollback.
         self.cause: Exception | None = None
-        self._uncertain: set[tuple[int, str]] = set()
 
     def add_event(self, name: str, value: str, at_ms: int) -> None:
         self.known_events += 1
@@ -45,9 +44,9 @@ class MemoryJournal:
         if fact.HasField("delay_ms") or fact.HasField("wake_at_ms"):
             call.wake_at_ms = fact.wake_at_ms or at_ms + fact.delay_ms
         if fact.is_definite or fact.type == pb.FACT_TYPE_COMPLETED:
-            self._uncertain.discard(id)
+            call.is_uncertain = False
         elif fact.is_uncertain or (was_trying and fact.type == pb.FACT_TYPE_STARTED):
-            self._uncertain.add(id)
+            call.is_uncertain = True
 
     def state(self, now_ms: int) -> pb.SyncWorkflowResponse:
         calls = [one for one in self.calls.values() if one.kind != pb.CALL_KIND_UNDO]
@@ -73,7 +72,7 @@ class MemoryJournal:
 
     def retry(self) -> None:
         """Reopens the failures that nothing has seen, and renews the steps that were undone."""
-        for id, call in list(self.calls.items()):
+        for call in list(self.calls.values()):
             is_failure = call.status == pb.CALL_STATUS_FAILED and not call.is_seen
             is_undone = self._undo_of(call).status == pb.CALL_STATUS_COMPLETED
             if self.cause and call.kind != pb.CALL_KIND_UNDO:
@@ -84,7 +83,7 @@ class MemoryJournal:
                 del self.calls[pb.CALL_KIND_UNDO, call.name]
             if is_failure or (is_undone and call.kind in EFFECT_KINDS):
                 call.status, call.order, call.failed_tries = pb.CALL_STATUS_UNSPECIFIED, 0, 0
-                self._uncertain.discard(id)
+                call.is_uncertain = False
 
     def _undo_of(self, call: pb.Call) -> pb.Call:
         return self.calls.get((pb.CALL_KIND_UNDO, call.name)) or pb.Call()
@@ -115,7 +114,7 @@ class MemoryJournal:
                 )
         for call in effects:
             is_declared = call.reversal in (pb.REVERSAL_UNDO, pb.REVERSAL_FINAL)
-            if is_declared and (call.kind, call.name) in self._uncertain:
+            if is_declared and call.is_uncertain:
                 plan.stop.reason = (
                     f"step {quoted(call.name)} may have taken effect, but has no result"
                 )

@@ -30,10 +30,20 @@ MAX_OPEN_CALLS = 10_000
 NEEDS_WORKFLOW = "declare the task with @app.workflow"
 #: These calls neither race with others nor show how far their scope has come.
 PASSIVE_KINDS = (pb.CALL_KIND_SUBMIT, pb.CALL_KIND_NOW, pb.CALL_KIND_PATCH, pb.CALL_KIND_TIMER)
+EFFECT_KINDS = (pb.CALL_KIND_STEP, pb.CALL_KIND_INVOKE)
 #: Ends a run of the test harness after a new outcome.
 REPLAY_NOW = Suspension(snooze_ms=0)
 
 TIMED_KINDS = pb.CALL_KIND_SLEEP, pb.CALL_KIND_EVENT, pb.CALL_KIND_TIMER
+
+
+def _is_unfinished_in_item(record: pb.Call) -> bool:
+    """An undone step has no effect left, and a wait that was passed has lost a race."""
+    if not record.scope or has_outcome(record) or record.is_resolved:
+        return False
+    if record.kind in EFFECT_KINDS:
+        return record.status == pb.CALL_STATUS_OPEN or record.key_name == record.name
+    return record.is_position and record.kind != pb.CALL_KIND_EACH
 
 
 class Replay:
@@ -60,6 +70,8 @@ class Replay:
         self.positions = {one.scope: one for one in journal.calls.values() if one.is_position}
         self.has_undos = any(one.reversal == pb.REVERSAL_UNDO for one in journal.calls.values())
         self.has_reached_undo = False
+        #: The calls of list items that earlier runs have left unfinished.
+        self.unfinished = [one for one in journal.calls.values() if _is_unfinished_in_item(one)]
         self.turn = self.new_outcomes = 0
         #: Lets the scheduler look at the calls again.
         self.on_change: Callable[[], object] = bool
@@ -88,6 +100,29 @@ class Replay:
         return any(
             (one.kind, one.name) not in self.reached for one in (*plan.unfinished, *plan.undos)
         )
+
+    def stop_at(self, record: pb.Call, problem: str, verdict: str) -> NoReturn:
+        """Stops the task at a recorded call that this run has not made."""
+        resolve = resolve_command(self.run.assigned.task_id, record.name)
+        fact = pb.Fact(kind=record.kind, name=record.name, scope=record.scope)
+        self.journal.stop(f"step {quoted(record.name)} {problem} {resolve} {verdict}", fact)
+
+    def check_completion(self) -> None:
+        """The handler has returned. A step that has lost both its name and its undo has run twice."""
+        for call in self.run.scope.unseen:
+            call.require_certain()
+        added = (one.record for one in self.reached.values() if one.kind in EFFECT_KINDS)
+        new = next((one for one in added if one.is_inserted and not one.is_resolved), None)
+        if new is None:
+            return
+        for id, old in self.journal.calls.items():
+            is_due = old.reversal == pb.REVERSAL_UNDO and old.status == pb.CALL_STATUS_COMPLETED
+            if is_due and id not in self.reached:
+                problem = (
+                    f"has an undo and is no longer called, and step {quoted(new.name)} was added, so "
+                    "its effect may have happened twice: check that, reverse one of them if so, and run"
+                )
+                self.stop_at(old, problem, "--not-done")
 
     def has_unseen_failure(self) -> bool:
         return any(call.error for scope in self.scopes for call in scope.unseen)
@@ -132,7 +167,7 @@ class Call:
             mode is Mode.BLOCKING and is_own_thread and not scope.is_nested
         )
         self.error: Exception | None = None
-        self.is_delivered = self.is_uncertain = False
+        self.is_delivered, self.is_uncertain = False, self.record.is_uncertain
         self.signal = Signal(mode)
         self._wake_at_ms: int | None = None
         self._due: float | None = None
@@ -243,8 +278,9 @@ class Call:
         if self.reversal in (pb.REVERSAL_UNDO, pb.REVERSAL_FINAL):
             self.stop(
                 f"step {quoted(self.name)} is new, and has an undo or is final, but the task has "
-                "already passed it: guard it with ctx.patched and retry the task. If it was renamed, "
-                f"run {self.resolve_command()} --done with its --value; to run it, use --not-done. "
+                "already passed it. If it was renamed, restore its old name, and otherwise guard it "
+                "with ctx.patched. Then deploy and retry the task. To run it now instead, use "
+                f"{self.resolve_command()} --not-done. "
                 "If the task's last call was removed, resolve that one with --not-done"
             )
 
@@ -398,8 +434,19 @@ class Call:
 
     def on_seen(self) -> None:
         """Rule 9: the handler has acted on its failure."""
+        self.require_certain()
         if not self.record.is_seen:
             self.write(pb.FACT_TYPE_SEEN)
+
+    def require_certain(self) -> None:
+        """Rule 7: a fallback could add a second effect to one that nothing would undo."""
+        is_declared = self.reversal in (pb.REVERSAL_UNDO, pb.REVERSAL_FINAL)
+        if is_declared and self.is_uncertain and not self.record.is_seen:
+            self.stop(
+                f"step {quoted(self.name)} may have taken effect, but has no result: check it, and "
+                f"run {self.resolve_command()} with --done and its --value, or with --not-done. A "
+                "retry calls it again with the same key"
+            )
 
     def raise_final(self, error: Exception) -> NoReturn:
         self.error, self.replay.failures[id(error)] = error, self

@@ -42,6 +42,7 @@ class ChildWait(Wait):
     def wake(self) -> None:
         ready = self.record.ready
         self.journal.has_progressed = True
+        self.is_uncertain = ready.is_uncertain
         flags = {"is_uncertain": ready.is_uncertain, "has_failures": ready.has_failures}
         self.write(ready.type, ready.value, digest=self.record.digest, **flags)
         self.finish()

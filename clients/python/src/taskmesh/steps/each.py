@@ -9,13 +9,14 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from contextvars import copy_context
 from typing import Any
+from uuid import UUID
 
 from ..errors import NonRetryableError, SoftTimeoutError
 from ..gen import workflow_pb2 as pb
 from .calls import Call, Replay
 from .loop import begin_turn
 from .mode import Mode, block_on
-from .names import require_name
+from .names import quoted, require_name
 from .rejections import require_read
 from .scheduler import Scheduler
 from .scope import Scope, current_branch, current_scope, setting
@@ -31,8 +32,10 @@ def items_by_key(
         raise NonRetryableError("key must be a function that returns an item's ID")
     found: dict[str, Any] = {}
     for item in items:
-        if isinstance(value := key(item), bool) or not isinstance(value, str | int):
-            raise NonRetryableError(f"key must return a string or an integer, not {value!r}")
+        if isinstance(value := key(item), bool) or not isinstance(value, str | int | UUID):
+            raise NonRetryableError(
+                f"key must return a string, an integer or a UUID, not {value!r}"
+            )
         if (text := require_name(str(value), "an item's key")) in found:
             raise NonRetryableError(f"two items have the key {text!r}; each needs its own")
         found[text] = item
@@ -59,6 +62,7 @@ class Each(Call):
     async def run_all(
         self, items: dict[str, Any], function: Callable[[Any], Any], concurrency: int
     ) -> list[Any]:
+        self._check_missing(items)
         self._function, self._count, self._items = function, len(items), enumerate(items.items())
         with self.run.lock:
             self.scope.open_calls[self] = None
@@ -85,10 +89,23 @@ class Each(Call):
             raise self._errors[min(self._errors)]
         return [self._results[index] for index in range(len(items))]
 
+    def _check_missing(self, items: dict[str, Any]) -> None:
+        """The rest of an item's work would be lost."""
+        prefix, keys = f"{self.name}/", set(map(_encoded, items))
+        for record in self.replay.unfinished if not self.journal.is_rolling_back else ():
+            key = record.scope.removeprefix(prefix).partition("/")[0]
+            if record.scope.startswith(prefix) and key not in keys:
+                problem = (
+                    f"is unfinished, but its item has left the list of {quoted(self.name)}: read the "
+                    "list inside a step. To continue this task, put the item back and retry, or "
+                    "finish it yourself and run"
+                )
+                self.replay.stop_at(record, problem, "--done")
+
     def _take(self) -> tuple[int, Any, Scope] | None:
         for index, (key, item) in self._items:
-            encoded = key.replace("%", "%25").replace("/", "%2F")
-            self._scheduler.follow(scope := Scope(self.run, f"{self.name}/{encoded}/", self.scope))
+            scope = Scope(self.run, f"{self.name}/{_encoded(key)}/", self.scope)
+            self._scheduler.follow(scope)
             return index, item, scope
         return None
 
@@ -127,6 +144,10 @@ class Each(Call):
                 raise NonRetryableError(f"the function of {self.name!r} is async; use `aeach`")
             require_read(scope)
             return result
+
+
+def _encoded(key: str) -> str:
+    return key.replace("%", "%25").replace("/", "%2F")
 
 
 def _run_in_threads(lanes: list[Any]) -> None:

@@ -244,6 +244,8 @@ class Engine:
         if is_done:
             self._abort_steps(lambda call: not call.is_announced)
         await self._drain(replay, mode)
+        if is_done:
+            replay.check_completion()
         if is_done or run.error or run.suspension or run.is_cancelled():
             return
         if self.journal.is_rolling_back:

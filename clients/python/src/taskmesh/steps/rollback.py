@@ -100,8 +100,11 @@ def _reached(
         replay.run.fail(error)  # The next attempt may get further.
     step = UNDO_PREFIX + name.name if kind == pb.CALL_KIND_UNDO else name.name
     resolve = resolve_command(replay.run.assigned.task_id, step)
+    remedy = f"check it, and run {resolve} with --done and its --value, or with --not-done"
+    if kind == pb.CALL_KIND_UNDO:
+        remedy = f"make sure that its effect is reversed, and run {resolve} --done"
     replay.journal.stop(
-        f"the rollback needs {quoted(step)}, but the handler no longer reaches it: restore that code "
-        f"and retry the task, or check the effect yourself and run {resolve} with --done or --not-done",
+        f"the rollback needs step {quoted(name.name)}, but the handler no longer reaches it: restore "
+        f"that code and retry the task, or {remedy}",
         pb.Fact(kind=kind, name=name.name, scope=replay.journal.calls[name.kind, name.name].scope),
     )

@@ -188,6 +188,18 @@ export const HAZARDS: Cases = {
     script: [requested("send c"), kill()],
     log: ["send a", "send b", "send c (stalled)", "send c", "send d"],
   },
+  "an unfinished item that has left its list stops each": {
+    main: each("rows", UNSENT, [SEND, step("note", { does: "note {item}" })]),
+    world: { rows: ["a"] },
+    faults: { "note a": ["decline"] },
+    script: [
+      ends(dead(/declined/)),
+      RETRY,
+      ends(stopped(/rows\/a\/note.*left the list/s)),
+      done(null),
+    ],
+    log: ["send a", "note a (declined)", "(dead)", "(stopped)"],
+  },
   "distinct names send every unsent row despite a failure": {
     main: loop(UNSENT, [step("send {item}"), failOnceAt("b")]),
     world: ROWS,
@@ -224,6 +236,12 @@ export const HAZARDS: Cases = {
     deploys: [{ main: billing("charge") }, { main: billing("bill") }],
     script: [...deployAt("approval"), ends(stopped(/charge/)), DEPLOY, RETRY],
     log: ["bill", "(stopped)", "ship bill@1"],
+  },
+  "a step that has lost both its name and its undo does not complete unnoticed": {
+    main: [undoable("bill"), event("approval")],
+    deploys: [{ main: [step("charge"), event("approval")] }],
+    script: [...deployAt("approval"), ends(stopped(/"bill".*"charge".*twice/s)), notDone()],
+    log: ["bill", "charge", "(stopped)"],
   },
   "a rollback neither repeats nor forgets a renamed step": {
     main: billing("bill"),

@@ -76,11 +76,34 @@ function afterTimeout(fault: Fault, remedy: Action, log: string[]): Case {
   };
 }
 
+/** The handler catches that timeout, and sends an invoice instead. */
+function afterCaughtTimeout(remedy: Action, log: string[]): Case {
+  return {
+    only: ASYNC_SDKS,
+    main: [attempt(undoable("charge", ONE_TIMED_TRY), undoable("invoice")), final("ship")],
+    faults: { charge: ["hold"] },
+    script: [ends(UNKNOWN_CHARGE), remedy],
+    log: ["charge", "(stopped)", ...log],
+  };
+}
+
 /** The order is cancelled while its shipment waits for the pickup. */
 const CANCEL_AT_PICKUP = [inChild("ship", waiting("pickup")), CANCEL];
 const SHIP_SAGA = [undoable("pack"), event("pickup"), final("ship")];
 
 export const ROLLBACKS: Cases = {
+  "a caught unknown outcome stops, and needs no fallback if it was done": afterCaughtTimeout(
+    done("charge@1"),
+    ["ship"],
+  ),
+  "a caught unknown outcome stops, and falls back if it was not done": afterCaughtTimeout(
+    notDone(),
+    ["invoice", "ship"],
+  ),
+  "a caught unknown outcome stops, and a retry repeats its key": afterCaughtTimeout(RETRY, [
+    "charge (repeated)",
+    "ship",
+  ]),
   "an undeclared step does not stop a task that completes": {
     main: [...PAID, step("ship")],
     log: ["reserve", "charge", "ship"],
