@@ -242,6 +242,54 @@ test("branches that share a name cannot swap its results in a retry after a roll
   expect(provider.actions.filter((action) => action.startsWith("send"))).toEqual(["send a"]);
 });
 
+test("an unfinished item that has left its list stops the task", async () => {
+  const unsent = new Set([1, 2]);
+
+  const outcome = await new SimulatedTask().finish((_, ctx) =>
+    ctx.each("rows", unsent, { key: (row) => row }, async (row) => {
+      await ctx.step("send", () => unsent.delete(row));
+      await ctx.sleep("day", DAY_MS);
+    }),
+  );
+
+  expect(outcome).toEqual(stoppedBy('"rows/1/day" is unfinished, but its item has left the list'));
+});
+
+test("a renamed step that has lost its undo keeps the task from completing", async () => {
+  const [task, provider] = [new SimulatedTask(), new Provider()];
+  const order =
+    (name: string, options: StepOptions): TaskHandler =>
+    async (_, ctx) => {
+      await ctx.step(name, provider.step("charge"), options);
+      await ctx.sleep("day", DAY_MS);
+    };
+  await task.attempt(order("bill", provider.undo("refund")));
+
+  expect(await task.finish(order("charge", {}))).toEqual(stoppedBy("may have happened twice"));
+  task.mesh.decide(FactType.RESOLVED_NOT_DONE, { kind: CallKind.STEP, name: "bill" });
+  expect((await task.finish(order("charge", {}))).status).toBe("completed");
+});
+
+test.each([true, false])(
+  "a caught timeout of a step with an undo stops the task (fallback: %s)",
+  async (hasFallback) => {
+    const [task, provider] = [new SimulatedTask(), new Provider()];
+    const order: TaskHandler = (_, ctx) =>
+      ctx
+        .step("charge", () => new Promise(() => undefined), {
+          ...provider.undo("refund"),
+          timeoutMs: 1,
+          maxAttempts: 1,
+        })
+        .catch(() => hasFallback && ctx.step("invoice", provider.step("invoice"), { final: true }));
+
+    expect(await task.finish(order)).toEqual(stoppedBy("may have taken effect"));
+    expect(provider.actions).toEqual([]);
+    task.mesh.decide(FactType.RESOLVED_NOT_DONE, { kind: CallKind.STEP, name: "charge" });
+    expect((await task.finish(order)).status).toBe("completed");
+  },
+);
+
 test("a step cannot take the result of a nested step with the same full name", async () => {
   const outcome = await new SimulatedTask().finish(async (_, ctx) => {
     await ctx.step("a", () => ctx.step("b", () => "nested"));

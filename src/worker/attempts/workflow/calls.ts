@@ -52,10 +52,9 @@ export function durableCalls(runOf: () => Run): DurableCalls {
         const scope = betweenSteps(runOf(), "each", name);
         if (typeof fn !== "function")
           throw new NonRetryableError("ctx.each takes a name, items, { key } and a function");
-        const keyed = validateItems(items, options);
-        const each = new Each(scope, name, fn);
+        const each = new Each(scope, name, validateItems(items, options), fn);
         const promise = scope.run.call(each);
-        void each.process(keyed, options.concurrency ?? 1);
+        void each.process(options.concurrency ?? 1);
         return promise;
       }),
     sleep: (name, ms) =>
@@ -146,6 +145,8 @@ function guarded(call: () => Promise<unknown>): Promise<never> {
   try {
     return call() as Promise<never>;
   } catch (error) {
-    return Promise.reject(error);
+    return new Promise(() => {
+      throw error;
+    });
   }
 }

@@ -16,6 +16,7 @@ import {
   type TaskResult,
 } from "../handler.js";
 import { type ChildSpec, parseResult, type StepPolicy } from "./arguments.js";
+import { recordSeen } from "./effect-checks.js";
 import type { Claim } from "./known-children.js";
 import { Effect, Operation } from "./operation.js";
 import { related, Request } from "./requests.js";
@@ -79,7 +80,7 @@ export class Submission extends Request {
   }
 
   #claim(): Claim {
-    this.run.noteSeen(this.scope);
+    recordSeen(this.scope);
     return this.run.children.claim(this.scope, this.#spec);
   }
 
@@ -177,6 +178,7 @@ export class Invocation extends Effect {
     if (type === FactType.COMPLETED) this.finish(type, value || "null");
     else {
       const error = new ChildFailedError(parseResult(value) as TaskResult);
+      this.isUncertain = isUncertain;
       this.finish(type, serializeError(error), { isUncertain }, { error });
     }
   }

@@ -1,32 +1,49 @@
 // Processes a list. Each item has a scope of its own, so its names do not depend on the other items.
 import { CallKind, CallStatus, FactType } from "../../../gen/mesh/v1/workflow.js";
+import { checkItems } from "./effect-checks.js";
 import { shorten } from "./names.js";
 import { Operation, type Thrown } from "./operation.js";
 import { Scope } from "./scope.js";
 
 export class Each<Item> extends Operation {
   readonly #fn: (item: Item, index: number) => unknown;
+  /** By their scopes. */
+  readonly #items: ReadonlyMap<string, Item>;
   readonly #results: unknown[] = [];
   #firstFailure: (Thrown & { readonly index: number }) | undefined;
 
-  constructor(scope: Scope, name: string, fn: (item: Item, index: number) => unknown) {
+  constructor(
+    scope: Scope,
+    name: string,
+    items: ReadonlyMap<string, Item>,
+    fn: (item: Item, index: number) => unknown,
+  ) {
     super(scope, CallKind.EACH);
     this.takeGivenName(name);
     this.#fn = fn;
+    this.#items = new Map(
+      Array.from(items, ([key, item]) => [`${shorten(`${this.name}/${key}`)}/`, item]),
+    );
   }
 
   /** The items start immediately. Their calls are admitted after this one, so its fact precedes their effects. */
-  async process(items: ReadonlyMap<string, Item>, concurrency: number): Promise<void> {
-    const remaining = [...items].entries();
+  async process(concurrency: number): Promise<void> {
+    const remaining = [...this.#items].entries();
     const work = async (): Promise<void> => {
-      for (const [index, [key, item]] of remaining) {
+      for (const [index, [prefix, item]] of remaining) {
         if (this.run.isEnding || this.isDropped || !this.run.open.has(this)) return;
-        await this.#processItem(key, item, index);
+        await this.#processItem(prefix, item, index);
       }
     };
-    await Promise.all(Array.from({ length: Math.min(concurrency, items.size) }, work));
+    await Promise.all(Array.from({ length: Math.min(concurrency, this.#items.size) }, work));
     this.run.turns.requests.push(this);
     this.run.turns.schedule();
+  }
+
+  override admit(): void {
+    super.admit();
+    if (this.recorded !== undefined && this.run.rollback === undefined)
+      checkItems(this, new Set(this.#items.keys()));
   }
 
   override start(): void {
@@ -44,9 +61,9 @@ export class Each<Item> extends Operation {
     return false;
   }
 
-  async #processItem(key: string, item: Item, index: number): Promise<void> {
+  async #processItem(prefix: string, item: Item, index: number): Promise<void> {
     const { run } = this;
-    const scope = new Scope(run, this.scope, `${shorten(`${this.name}/${key}`)}/`);
+    const scope = new Scope(run, this.scope, prefix);
     run.items.add(scope);
     try {
       this.#results[index] = await scope.enter(() => this.#fn(item, index));

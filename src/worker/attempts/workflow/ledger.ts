@@ -15,6 +15,8 @@ export class Ledger {
   response: SyncWorkflowResponse | undefined;
   /** By scope, the last call that an earlier run has made in it. */
   readonly positions = new Map<string, Call>();
+  /** What earlier runs have recorded. */
+  calls: readonly Call[] = [];
   /** Whether an earlier attempt has submitted a child. */
   hasChildren = false;
   /** Resolves, with the monotonic time, once every fact so far is durable or has been rejected. */
@@ -97,7 +99,7 @@ export class Ledger {
       this.#calls.set(idOf(call.kind, call.name), call);
       if (call.isPosition && !isRefresh) this.positions.set(call.scope, call);
     }
-    if (!isRefresh) this.hasChildren = response.hasChildren;
+    if (!isRefresh) ({ calls: this.calls, hasChildren: this.hasChildren } = response);
     this.#events = new Map();
     for (const event of response.events)
       if (!this.#consumedSlots.has(event.slot)) addTo(this.#events, event.name, event);

@@ -11,6 +11,7 @@ import {
 } from "../../../gen/mesh/v1/workflow.js";
 import { parseResult, type StepPolicy } from "./arguments.js";
 import { CallPromise } from "./call-promise.js";
+import { recordSeen } from "./effect-checks.js";
 import type { Run } from "./run.js";
 import type { Scope } from "./scope.js";
 import { restoreError } from "./stored-errors.js";
@@ -97,7 +98,7 @@ export abstract class Operation {
   admit(): void {
     this.recorded = this.run.ledger.find(this.kind, this.name);
     this.scope.checkRepeat(this);
-    if (this.kind !== CallKind.NOW) this.run.noteSeen(this.scope);
+    if (this.kind !== CallKind.NOW) recordSeen(this.scope);
     if (this.recorded !== undefined && this.isReplayable(this.recorded))
       this.run.turns.replay(this, this.recorded);
     else this.run.turns.startLater(this);
@@ -215,7 +216,9 @@ export abstract class Effect extends Operation {
       this.reversal = Reversal.NONE;
     run.hasReachedUndo ||= this.reversal === Reversal.UNDO;
     run.hasUndos ||= run.hasReachedUndo;
-    run.rollback?.collect(this);
+    run.effects.set(this.id, this);
+    run.rollback?.onReached(this);
+    this.isUncertain = recorded?.isUncertain === true;
     if (recorded !== undefined && recorded.reversal !== this.reversal)
       this.record(FactType.DECLARED);
   }

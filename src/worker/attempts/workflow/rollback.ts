@@ -1,16 +1,15 @@
 // Follows the mesh's plan for a rollback. The replay only collects the undo functions, and finishes the started calls.
-import { factOf, idOf, UNDO_PREFIX } from "../../../contract/workflow/journal.js";
+import { idOf, UNDO_PREFIX } from "../../../contract/workflow/journal.js";
 import { resolveCommand } from "../../../contract/workflow/rollback-plan.js";
 import {
   CallKind,
   type CallName,
-  FactType,
   Reversal,
   type RollbackPlan,
 } from "../../../gen/mesh/v1/workflow.js";
 import { TaskSnoozed } from "../handler.js";
 import { parseResult } from "./arguments.js";
-import type { Effect, Operation, Thrown } from "./operation.js";
+import type { Operation, Thrown } from "./operation.js";
 import type { Run } from "./run.js";
 import type { StepFunction } from "./step-try.js";
 import { Undo } from "./step.js";
@@ -22,7 +21,6 @@ export class Rollback {
   readonly #unfinished: ReadonlySet<string>;
   /** The calls of the plan that the replay has not made yet. */
   readonly #unreached: Set<string>;
-  readonly #effects = new Map<string, Effect>();
   /** Undefined if it must be read again. */
   #plan: RollbackPlan | undefined;
 
@@ -41,9 +39,8 @@ export class Rollback {
     return this.#unreached.size > 0 || [top, ...items].some((scope) => scope.isBeforePosition);
   }
 
-  collect(effect: Effect): void {
-    this.#effects.set(effect.id, effect);
-    this.#unreached.delete(effect.id);
+  onReached({ id }: Operation): void {
+    this.#unreached.delete(id);
   }
 
   mustFinish({ id }: Operation): boolean {
@@ -81,7 +78,7 @@ export class Rollback {
 
   #undoNext({ undos, isFinal }: RollbackPlan, thrown: Thrown | undefined): void {
     const [run, next] = [this.#run, undos.pop()];
-    const effect = next && this.#effects.get(idOfCall(next));
+    const effect = next && run.effects.get(idOfCall(next));
     const undo = effect?.policy.undo;
     if (next === undefined)
       run.snooze(0, { rolledBack: true, isFinal, knownEvents: run.ledger.response?.knownEvents });
@@ -104,10 +101,10 @@ export class Rollback {
     const isUndo = kind === CallKind.UNDO;
     const resolve = resolveCommand(run.host.taskId, isUndo ? UNDO_PREFIX + name : name);
     const remedy = isUndo
-      ? `reverse its effect yourself and run ${resolve} --done`
+      ? `make sure that its effect is reversed, and run ${resolve} --done`
       : `check it, and run ${resolve} with --done and its --value, or with --not-done`;
-    run.stop(
-      factOf({ type: FactType.STOPPED, kind, name }),
+    run.stopAt(
+      { kind, name },
       `the rollback needs step "${name}", but the replay has not reached it: deploy code that reaches it and retry the task, or ${remedy}`,
     );
   }

@@ -3,6 +3,7 @@ import { factOf } from "../../../contract/workflow/journal.js";
 import type { Suspension } from "../../../gen/mesh/v1/steps.js";
 import {
   CallKind,
+  type CallName,
   type Fact,
   FactType,
   Reversal,
@@ -11,10 +12,11 @@ import {
 import { MeshRequestError, TaskStoppedError } from "../handler.js";
 import type { StepDefaults } from "./arguments.js";
 import type { WorkflowOptions } from "./declaration.js";
+import { checkReturn, recordFatal } from "./effect-checks.js";
 import type { Ending, RunHost } from "./host.js";
 import { KnownChildren } from "./known-children.js";
 import { Ledger } from "./ledger.js";
-import type { Operation, Outcome, Thrown } from "./operation.js";
+import type { Effect, Operation, Outcome, Thrown } from "./operation.js";
 import { Rollback } from "./rollback.js";
 import { currentScope, Scope } from "./scope.js";
 import { type StepTry, Stragglers } from "./step-try.js";
@@ -46,6 +48,8 @@ export class Run {
   readonly reached = new Set<string>();
   /** The calls outside steps whose outcomes the handler has not received. */
   readonly open = new Set<Operation>();
+  /** Its steps and invocations, by ID. */
+  readonly effects = new Map<string, Effect>();
   /** The unfinished items of `ctx.each`. */
   readonly items = new Set<Scope>();
   /** The calls whose final errors have been thrown. */
@@ -59,7 +63,6 @@ export class Run {
   /** Whether the task has a call with an undo, and whether this run has made one. */
   hasUndos = false;
   hasReachedUndo = false;
-  stepCount = 0;
   /** Set if the handler has looked at something that a replayed error lacks. */
   loss: string | undefined;
   /** It has committed a step, started a wait or submitted a child. */
@@ -220,12 +223,6 @@ export class Run {
     });
   }
 
-  /** Records that the scope has acted on its failures, which a retry must then leave as they are. */
-  noteSeen(scope: Scope): void {
-    if (scope.unseen.length === 0 || this.rollback !== undefined) return;
-    for (const failed of scope.unseen.splice(0)) failed.record(FactType.SEEN);
-  }
-
   /** Call it when the replay leaves its record. Returns true if it has stopped the task. */
   checkLoss(): boolean {
     if (this.loss === undefined) return false;
@@ -303,8 +300,13 @@ export class Run {
   }
 
   /** Stops the task as the mesh demands. */
-  obey({ kind, name, reason, isRecorded }: Stop): void {
-    this.stop(isRecorded ? undefined : factOf({ type: FactType.STOPPED, kind, name }), reason);
+  obey(stop: Stop): void {
+    if (stop.isRecorded) this.stop(undefined, stop.reason);
+    else this.stopAt(stop, stop.reason);
+  }
+
+  stopAt({ kind, name }: CallName, reason: string): void {
+    this.stop(factOf({ type: FactType.STOPPED, kind, name }), reason);
   }
 
   stop(fact: Fact | undefined, reason: string): void {
@@ -341,7 +343,8 @@ export class Run {
       if (thrown === undefined) operation.abandon?.();
     }
     if (this.isBusy) await this.#drain();
-    if (thrown !== undefined && isOutermost) this.#recordFatal(thrown.error);
+    if (isOutermost && thrown === undefined) checkReturn(this);
+    if (isOutermost && thrown !== undefined) recordFatal(this, thrown.error);
     await this.ledger.durable;
     if (this.#ending !== undefined) return;
     for (const operation of dropped) {
@@ -354,19 +357,6 @@ export class Run {
     this.top.restart();
     if (!isOutermost) this.turns.schedule();
     resolve();
-  }
-
-  #recordFatal(error: unknown): void {
-    const failed = this.failuresIn(error);
-    const final = failed.find(
-      (one) => one.reversal === Reversal.FINAL && !one.recorded?.isResolved,
-    );
-    if (final === undefined || !this.hasUndos) for (const one of failed) one.record(FactType.FATAL);
-    else
-      final.stop(
-        `${final.label} is final and has failed, so nothing before it was undone: fix it and retry the task, ` +
-          `or roll back with ${final.resolveCommand} --not-done`,
-      );
   }
 
   /** The handler unwinds once its steps have returned. */

@@ -5,6 +5,7 @@ import { AttemptAborted, NonRetryableError, StepTimeoutError } from "../handler.
 import { failureOf } from "../outcome.js";
 import { monotonicMs } from "../real-time.js";
 import { serializeResult, type StepPolicy } from "./arguments.js";
+import { recordSeen } from "./effect-checks.js";
 import { idempotencyKeyOf, shorten } from "./names.js";
 import { Effect, type Outcome } from "./operation.js";
 import type { Scope } from "./scope.js";
@@ -168,7 +169,7 @@ export class Step extends Retried {
     if (run.nestedOutcomes.has(this.id) || (recorded?.scope && recorded.scope !== scope.prefix))
       this.stop(nameClash(this));
     // The mesh would reject them too, but only after all of them have run.
-    if ((run.stepCount += 1) > STEP_LIMITS.steps && recorded === undefined)
+    if (run.effects.size > STEP_LIMITS.steps && recorded === undefined)
       this.stop(
         `a task is limited to ${STEP_LIMITS.steps} steps: move work into child tasks. Then deploy and retry the task`,
       );
@@ -196,10 +197,11 @@ export class NestedStep extends Retried {
   override start(): void {
     const { run, scope } = this;
     const recorded = (this.recorded = run.ledger.find(this.kind, this.name));
+    this.isUncertain = recorded?.isUncertain === true;
     scope.add(this);
     scope.checkRepeat(this);
     if (run.reached.has(this.id)) this.stop(nameClash(this));
-    run.noteSeen(scope);
+    recordSeen(scope);
     this.#outcome = run.nestedOutcomes.get(this.id);
     if (recorded !== undefined && this.isReplayable(recorded)) this.#outcome ??= recorded;
     void this.#execute();

@@ -173,9 +173,9 @@ export class Turns {
     else {
       const position = run.ledger.positions.get(operation.scope.prefix)?.name;
       operation.stop(
-        `${label} has an undo or is final, but this task has already passed it: guard it with ctx.patched, deploy and ` +
-          `retry the task. Or run ${resolveCommand} with --done and its --value if it was renamed, or with --not-done ` +
-          `to run it.${position === undefined ? "" : ` If "${position}" was removed, resolve that with --not-done`}`,
+        `${label} has an undo or is final, but this task has already passed it. If it was renamed, restore its old name. ` +
+          `Otherwise guard it with ctx.patched. Then deploy and retry the task. Or run ${resolveCommand} with --not-done ` +
+          `to run it now.${position === undefined ? "" : ` If "${position}" was removed, resolve that with --not-done`}`,
       );
     }
   }
