@@ -524,6 +524,40 @@ def test_middleware_sees_a_stop_and_can_submit_a_task(app: App) -> None:
     assert [one.data for one in ctx.submitted] == [["TaskStoppedError", False]]
 
 
+def test_a_repeated_name_cannot_differ_only_in_an_object(app: App, effects: list[Any]) -> None:
+    client, rows = object(), [object(), object()]
+
+    @app.workflow
+    def mail() -> None:
+        for number in (1, 2):
+            current_task().step("greet", lambda _, n: effects.append(n), client, number)
+        for row in rows:
+            current_task().step("send", effects.append, row)
+
+    with pytest.raises(TaskStoppedError, match="pass the item's ID"):
+        Simulation().once(mail)
+
+    assert effects == [1, 2, rows[0]]
+
+
+def test_a_final_step_keeps_no_other_item(app: App, effects: list[int]) -> None:
+    def parcel(number: int) -> None:
+        ctx = current_task()
+        ctx.step(Step("charge", undo=effects.append), int, number)
+        if number == 10:
+            raise NonRetryableError("no address")
+        ctx.step(Step("ship", final=True), int)
+
+    @app.workflow
+    def order() -> None:
+        current_task().each("parcels", [1, 10, 2], parcel, key=int)
+
+    with pytest.raises(NonRetryableError, match="no address"):
+        FakeContext().run(order)
+
+    assert effects == [10]
+
+
 def test_branches_that_run_again_do_not_swap_a_repeated_name(app: App, effects: list[str]) -> None:
     is_deployed = []
 

@@ -10,22 +10,50 @@ import {
 import { blocksRollback, type CallState, type Journal, stepNameOf } from "./journal.js";
 
 export function planRollback(journal: Journal, taskId: string): RollbackPlan {
-  const effects = journal.calls.filter(mayHaveEffect);
-  const unfinished = effects.filter(mustFinish).map(nameOf);
-  const undos = effects
-    .filter((call) => call.status === CallStatus.COMPLETED && call.reversal === Reversal.UNDO)
-    .sort((a, b) => b.order - a.order);
-  const isFinal = effects.some(
+  const started = journal.calls.filter(mayHaveEffect);
+  const unfinished = started.filter(mustFinish).map(nameOf);
+  const finals = started.filter(
     ({ status, reversal, isKept }) =>
       isKept || (status === CallStatus.COMPLETED && reversal === Reversal.FINAL),
   );
-  const stop = unfinished.length > 0 || isFinal ? undefined : obstacleOf(journal, effects, undos);
+  const effects = withoutKept(journal, started, finals);
+  const undos = effects
+    .filter((call) => call.status === CallStatus.COMPLETED && call.reversal === Reversal.UNDO)
+    .sort((a, b) => b.order - a.order);
+  const stop = unfinished.length > 0 ? undefined : obstacleOf(journal, effects, undos);
   return {
     unfinished,
-    undos: isFinal ? [] : undos.map(nameOf),
+    undos: undos.map(nameOf),
     stop: stop && stopAt(stop, taskId),
-    isFinal,
+    isFinal: finals.length > 0,
   };
+}
+
+/** A final step keeps every effect, except those in the other items of the lists that enclose it. */
+function withoutKept(
+  journal: Journal,
+  calls: readonly CallState[],
+  finals: readonly CallState[],
+): readonly CallState[] {
+  if (finals.length === 0) return calls;
+  const counts = new Map<string, number>();
+  for (const prefix of finals.flatMap(prefixesOf))
+    counts.set(prefix, (counts.get(prefix) ?? 0) + 1);
+  const finalsIn = (prefix = ""): number => counts.get(prefix) ?? 0;
+  return calls.filter((call) => {
+    const prefixes = prefixesOf(call);
+    let inOtherItems = 0;
+    for (const [at, list] of prefixes.entries()) {
+      const isList = journal.find(CallKind.EACH, list.slice(0, -1)) !== undefined;
+      if (isList) inOtherItems += finalsIn(list) - finalsIn(prefixes[at + 1]);
+    }
+    return inOtherItems === finals.length;
+  });
+}
+
+/** For the scope "rows/7/": "rows/" and "rows/7/". */
+function prefixesOf({ first: { fact } }: CallState): string[] {
+  return Array.from(fact.scope.matchAll(/\//g), ({ index }) => fact.scope.slice(0, index + 1));
 }
 
 /** The command with which an operator resolves a step. */

@@ -85,6 +85,12 @@ class MemoryJournal:
                 call.status, call.order, call.failed_tries = pb.CALL_STATUS_UNSPECIFIED, 0, 0
                 call.is_uncertain = False
 
+    def _are_apart(self, scope: str, other: str) -> bool:
+        """Whether they belong to different items of one list."""
+        parts, others = scope.split("/")[:-1], other.split("/")[:-1]
+        at = next((at for at, (a, b) in enumerate(zip(parts, others, strict=False)) if a != b), 0)
+        return (pb.CALL_KIND_EACH, "/".join(parts[:at])) in self.calls
+
     def _undo_of(self, call: pb.Call) -> pb.Call:
         return self.calls.get((pb.CALL_KIND_UNDO, call.name)) or pb.Call()
 
@@ -97,9 +103,12 @@ class MemoryJournal:
             if call.status == pb.CALL_STATUS_OPEN and has_started and matters:
                 plan.unfinished.add(kind=call.kind, name=call.name)
         completed = [one for one in effects if one.status == pb.CALL_STATUS_COMPLETED]
-        plan.is_final = any(one.reversal == pb.REVERSAL_FINAL for one in completed)
-        if plan.unfinished or plan.is_final:
+        finals = {one.scope for one in completed if one.reversal == pb.REVERSAL_FINAL}
+        plan.is_final = bool(finals)
+        if plan.unfinished:
             return
+        effects = [one for one in effects if all(self._are_apart(one.scope, s) for s in finals)]
+        completed = [one for one in effects if one.status == pb.CALL_STATUS_COMPLETED]
         for call in sorted(completed, key=lambda one: -one.order):
             undo = self._undo_of(call)
             if call.reversal == pb.REVERSAL_UNDO and undo.status != pb.CALL_STATUS_COMPLETED:

@@ -77,7 +77,7 @@ function planOf(...facts: Written[]): string {
   const { unfinished, undos, stop, isFinal } = planRollback(journalOf(...facts), "T");
   if (unfinished.length > 0) return `finish ${unfinished.map(({ name }) => name).join()}`;
   if (stop !== undefined) return `stop at ${CallKind[stop.kind]} ${stop.name}`;
-  return isFinal ? "final" : `undo ${undos.map(({ name }) => name).join()}`;
+  return isFinal && undos.length === 0 ? "final" : `undo ${undos.map(({ name }) => name).join()}`;
 }
 
 test("facts apply by fence and sequence, in whatever order they were stored", () => {
@@ -111,6 +111,18 @@ describe("a rollback", () => {
     ],
     ["passes a step from before the first undo", [step(COMPLETED, "load"), CHARGED], "undo charge"],
     ["passes a step that needs no undo", [CHARGED, step(STARTED, "mail", NONE)], "undo charge"],
+    [
+      "undoes only the items whose final step has not run, in the list that has it",
+      [
+        CHARGED,
+        ...["held", "sent"].map((name) => ({ type: STARTED, kind: CallKind.EACH, name })),
+        ...["held/1/", "sent/1/", "sent/10/"].map((scope) =>
+          step(COMPLETED, `${scope}pay`, UNDO, { scope }),
+        ),
+        step(COMPLETED, "sent/1/ship", FINAL, { scope: "sent/1/" }),
+      ],
+      "undo sent/10/pay",
+    ],
     ["passes a certain failure", [CHARGED, step(FAILED, "ship")], "undo charge"],
     ["first finishes an interrupted step", [step(STARTED, "charge", UNDO)], "finish charge"],
     ["first finishes an invocation", [invoke(STARTED, { reversal: NONE })], "finish child"],

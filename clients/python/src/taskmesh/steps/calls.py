@@ -92,8 +92,13 @@ class Replay:
         return scope
 
     def is_before_position(self, scope: Scope) -> bool:
+        return self.unreached_position(scope) is not None
+
+    def unreached_position(self, scope: Scope) -> pb.Call | None:
         positions = (self.positions.get(one.prefix) for one in scope.lineage())
-        return any(one and (one.kind, one.name) not in self.reached for one in positions)
+        return next(
+            (one for one in positions if one and (one.kind, one.name) not in self.reached), None
+        )
 
     def is_rollback_unreached(self) -> bool:
         plan = self.journal.state.rollback
@@ -108,7 +113,7 @@ class Replay:
         self.journal.stop(f"step {quoted(record.name)} {problem} {resolve} {verdict}", fact)
 
     def check_completion(self) -> None:
-        """The handler has returned. A step that has lost both its name and its undo has run twice."""
+        """The handler has returned. It must not have replaced a step that others depend on."""
         for call in self.run.scope.unseen:
             call.require_certain()
         added = (one.record for one in self.reached.values() if one.kind in EFFECT_KINDS)
@@ -116,11 +121,13 @@ class Replay:
         if new is None:
             return
         for id, old in self.journal.calls.items():
-            is_due = old.reversal == pb.REVERSAL_UNDO and old.status == pb.CALL_STATUS_COMPLETED
-            if is_due and id not in self.reached:
+            is_last = old.is_position and not old.scope and old.kind in EFFECT_KINDS
+            matters = old.reversal == pb.REVERSAL_UNDO or is_last
+            if matters and old.status == pb.CALL_STATUS_COMPLETED and id not in self.reached:
                 problem = (
-                    f"has an undo and is no longer called, and step {quoted(new.name)} was added, so "
-                    "its effect may have happened twice: check that, reverse one of them if so, and run"
+                    f"has completed but is no longer called, and step {quoted(new.name)} ran instead, "
+                    "so an effect may have happened twice or been reversed: check that, correct it if "
+                    "so, and run"
                 )
                 self.stop_at(old, problem, "--not-done")
 
@@ -239,7 +246,7 @@ class Call:
         self.journal.stop(
             f"{quoted(self.name)} {problem} in code whose order depends on timing, because it awaits "
             f"something other than ctx or runs in parallel outside the engine: {remedy}, then deploy "
-            "and retry the task"
+            "and retry the task. Under a new name, a finished call runs again"
         )
 
     def declare(self, reversal: pb.Reversal) -> None:
@@ -267,7 +274,9 @@ class Call:
 
     def check_position(self) -> None:
         """Rule 8: a rollback cannot place an effect that a deploy has put in the task's past."""
-        if self.is_listed or self.scope.is_nested or not self.replay.is_before_position(self.scope):
+        if self.is_listed or self.scope.is_nested:
+            return
+        if (position := self.replay.unreached_position(self.scope)) is None:
             return
         self.record.is_inserted = self.scope.has_inserted = True
         if self.run.is_strict:
@@ -281,7 +290,7 @@ class Call:
                 "already passed it. If it was renamed, restore its old name, and otherwise guard it "
                 "with ctx.patched. Then deploy and retry the task. To run it now instead, use "
                 f"{self.resolve_command()} --not-done. "
-                "If the task's last call was removed, resolve that one with --not-done"
+                f"If {quoted(position.name)} was removed, resolve that with --not-done"
             )
 
     # Its life. Hold the run's lock, except for the coroutines.

@@ -32,7 +32,7 @@ from .each import Each, items_by_key
 from .engine import Engine
 from .family import Children, TaskResult
 from .mode import Mode, block_on
-from .names import arguments_digest, require_name
+from .names import Arguments, require_name
 from .scope import Scope, current_scope, is_step_aborted, setting
 from .step import StepCall
 from .step_options import Step, step_of, wait_ms
@@ -199,9 +199,9 @@ class CurrentTask:
         if self._engine is None:
             with setting(current_scope, Scope(self, key=partial(str, uuid4()))):
                 return await _result_of(call(), mode)
-        digest = arguments_digest(call.args, call.keywords)
+        arguments = Arguments(call.args, call.keywords)
         with running(self):
-            return await StepCall.call(self._engine.replay, step, call, digest, mode)
+            return await StepCall.call(self._engine.replay, step, call, arguments, mode)
 
     def each(
         self,

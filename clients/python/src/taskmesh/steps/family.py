@@ -209,16 +209,17 @@ class Family:
             self._required[known.type, known.origin.scope].discard(known.id)
 
     def _would_replace(self, child: Child) -> bool:
-        missing = self._required.get((child.request.type, child.scope.prefix))
-        return bool(missing) and not child.request.origin.is_keyed
+        """A new key does not rule that out. A task that matches a unique key is not listed."""
+        request = child.request
+        is_missing = bool(self._required.get((request.type, child.scope.prefix)))
+        return is_missing and not (request.idempotency_key or request.unique_key)
 
     def _stop_replacement(self, type: str) -> None:
         resolve = resolve_command(self._run.assigned.task_id, type)
         self._journal.stop(
-            f"the handler submits a new child {quoted(type)} without a key, but not one that an "
-            "earlier run submitted with other data: give each child a key, as in "
-            f"with_options(key=...), and retry the task. If they are new children, run {resolve} "
-            "--not-done",
+            f"a child of type {quoted(type)} is new, while an earlier one has not been submitted "
+            "again, so it could be that child or another: give each child a key from the start. To "
+            f"submit the new children in addition to the earlier ones, run {resolve} --not-done",
             pb.Fact(kind=pb.CALL_KIND_SUBMIT, name=type),
         )
 

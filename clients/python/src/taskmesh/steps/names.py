@@ -6,6 +6,7 @@ import dataclasses
 import hashlib
 import json
 import re
+from contextlib import suppress
 from datetime import date, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -53,25 +54,38 @@ def data_digest(data: str) -> str:
     return digest(json.dumps(json.loads(data or "null"), sort_keys=True))
 
 
-def arguments_digest(args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-    """Empty, which matches any other digest, if there are no arguments to compare."""
-    try:
-        text = json.dumps([args, kwargs], sort_keys=True, default=_comparable)
-    except (TypeError, ValueError, RecursionError):
-        return ""
-    return digest(text) if args or kwargs else ""
+class Arguments:
+    """What tells the calls of a repeated name apart."""
 
+    def __init__(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        #: The objects that differ between runs, such as a client, and so are not in the digest.
+        self.opaque: list[Any] = []
+        #: Empty, which matches any other digest, if there is nothing to compare.
+        self.digest = ""
+        if args or kwargs:
+            with suppress(TypeError, ValueError, RecursionError):
+                self.digest = digest(
+                    json.dumps([args, kwargs], sort_keys=True, default=self._plain)
+                )
 
-def _comparable(value: Any) -> Any:
-    """Any other object, such as a client, differs between runs. Only a row's key counts."""
-    if dataclasses.is_dataclass(type(value)) or is_model(type(value)):
-        names = getattr(value, "__dataclass_fields__", None) or type(value).model_fields
-        return {name: getattr(value, name, None) for name in names}
-    if isinstance(value, UUID | Decimal | date | time | timedelta | Enum | PurePath | bytes):
-        return repr(value)
-    if isinstance(value, set | frozenset):
-        return sorted(json.dumps(one, default=_comparable) for one in value)
-    return value.pk if hasattr(type(value), "pk") else None
+    def differs_unseen(self, other: Arguments) -> bool:
+        """Whether a replay could not notice that it has swapped the two."""
+        objects = zip(self.opaque, other.opaque, strict=False)
+        return self.digest == other.digest and any(a is not b for a, b in objects)
+
+    def _plain(self, value: Any) -> Any:
+        if dataclasses.is_dataclass(type(value)) or is_model(type(value)):
+            names = getattr(value, "__dataclass_fields__", None) or type(value).model_fields
+            return {name: getattr(value, name, None) for name in names}
+        if isinstance(value, UUID | Decimal | date | time | timedelta | Enum | PurePath | bytes):
+            return repr(value)
+        if isinstance(value, set | frozenset):
+            return sorted(json.dumps(one, default=self._plain) for one in value)
+        if hasattr(type(value), "pk"):
+            return value.pk
+        if not callable(value):
+            self.opaque.append(value)
+        return None
 
 
 def step_key(task_id: str, key_name: str, salt: str) -> str:

@@ -104,7 +104,8 @@ def _reached(
     if kind == pb.CALL_KIND_UNDO:
         remedy = f"make sure that its effect is reversed, and run {resolve} --done"
     replay.journal.stop(
-        f"the rollback needs step {quoted(name.name)}, but the handler no longer reaches it: restore "
-        f"that code and retry the task, or {remedy}",
+        f"the rollback needs step {quoted(name.name)}, but the replay has not reached it: restore "
+        "the code that reaches it, or guard any added step with ctx.patched, and retry the task. Or "
+        f"{remedy}",
         pb.Fact(kind=kind, name=name.name, scope=replay.journal.calls[name.kind, name.name].scope),
     )

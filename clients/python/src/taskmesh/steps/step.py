@@ -22,7 +22,7 @@ from ..values import annotation_of
 from .calls import Call, Replay
 from .loop import begin_turn
 from .mode import Mode, block_on
-from .names import UNDO_PREFIX, numbered, quoted, resolve_command, shortened, step_key
+from .names import UNDO_PREFIX, Arguments, numbered, quoted, resolve_command, shortened, step_key
 from .rejections import require_read
 from .run import Interrupted
 from .run_writer import hand_back
@@ -39,6 +39,7 @@ MAX_LABELS = 40
 
 class StepCall(Call):
     kind = pb.CALL_KIND_STEP
+    _arguments: Arguments
 
     def __init__(
         self,
@@ -60,7 +61,12 @@ class StepCall(Call):
 
     @classmethod
     async def call(
-        cls, replay: Replay, step: Step, function: Callable[[], Any], digest: str, mode: Mode
+        cls,
+        replay: Replay,
+        step: Step,
+        function: Callable[[], Any],
+        arguments: Arguments,
+        mode: Mode,
     ) -> Any:
         with replay.run.lock:
             scope = replay.enter()
@@ -68,7 +74,7 @@ class StepCall(Call):
             call = cls(replay, scope, name, mode, step, function)
             call.check_order(is_repeat)
             call.declare(reversal_of(step))
-            call._check_arguments(digest, is_repeat)
+            call._check_arguments(arguments, is_repeat)
         if (await call.outcome()).status == pb.CALL_STATUS_FAILED:
             call.raise_final(call.error or stored_error(call.record.value))
         return call.result()
@@ -87,13 +93,19 @@ class StepCall(Call):
         record = self.record
         return record.key or step_key(self.run.key_seed, record.key_name, record.key_salt)
 
-    def _check_arguments(self, digest: str, is_repeat: bool) -> None:
+    def _check_arguments(self, arguments: Arguments, is_repeat: bool) -> None:
         """Only the order tells repeated names apart, so it and their arguments must not change."""
-        recorded, self.digest = self.record.digest, digest
+        self._arguments, recorded = arguments, self.record.digest
+        digest = self.digest = arguments.digest
         is_unordered = self.scope.has_raced and bool(self.record.status)
         self.is_suspect = digest != recorded if digest and recorded else is_unordered
         name = self.scope.prefix + self.step.name
         first = self.replay.reached.get((self.kind, shortened(name)))
+        if is_repeat and isinstance(first, StepCall) and arguments.differs_unseen(first._arguments):
+            self.journal.stop(
+                f"step {quoted(self.name)} repeats a name with another object, which a replay cannot "
+                "compare: pass the item's ID as well, or use ctx.each. Then deploy and retry the task"
+            )
         if is_repeat or (self.kind, shortened(numbered(name, 2))) in self.journal.calls:
             for call in (first, self):
                 if isinstance(call, StepCall) and call.is_suspect:

@@ -33,6 +33,7 @@ import {
   die,
   each,
   event,
+  FAIL_ONCE,
   failOnceAt,
   final,
   harmless,
@@ -73,13 +74,13 @@ const dispatch = (submission: Program): Program =>
   loop(read("rows", "mark"), [submission, call("mark {item}"), failOnceAt("b")]);
 
 /** The dispatcher has stopped, because half of its children are no longer in its list. */
-function afterShrunkList(remedy: Action[]): Case {
+function afterShrunkList(remedy: Action[], stops = ["(stopped)"]): Case {
   return {
     main: dispatch(mail("{item}")),
     deploys: [{ main: dispatch(mail("{item}", { key: "{item}" })) }],
     world: ROWS,
     script: [ends(stopped(/\bkey\b/)), ...remedy],
-    log: ["mark a", "mark b", "(stopped)", "mark c", "mark d"],
+    log: ["mark a", "mark b", ...stops, "mark c", "mark d"],
     mails: ["mail a", "mail b", "mail c", "mail d"],
   };
 }
@@ -211,10 +212,10 @@ export const HAZARDS: Cases = {
     log: ALL_SENT,
   },
 
-  "children for unmarked rows stop, and continue once they have keys": afterShrunkList([
-    DEPLOY,
-    RETRY,
-  ]),
+  "children for unmarked rows stop again if keys are added later": afterShrunkList(
+    [DEPLOY, RETRY, ends(stopped(/\bkey\b/)), notDone()],
+    ["(stopped)", "(stopped)"],
+  ),
   "children for unmarked rows stop, and continue once resolved as new": afterShrunkList([
     notDone(),
   ]),
@@ -242,6 +243,11 @@ export const HAZARDS: Cases = {
     deploys: [{ main: [step("charge"), event("approval")] }],
     script: [...deployAt("approval"), ends(stopped(/"bill".*"charge".*twice/s)), notDone()],
     log: ["bill", "charge", "(stopped)"],
+  },
+  "an attempt that passes the refund of an earlier one does not complete unnoticed": {
+    main: [step("charge"), attempt([FAIL_ONCE, step("ship")], [step("refund"), RETHROW])],
+    log: ["charge", "refund", "ship"],
+    outcome: stopped(/"refund".*"ship"/s),
   },
   "a rollback neither repeats nor forgets a renamed step": {
     main: billing("bill"),

@@ -104,6 +104,19 @@ export const ROLLBACKS: Cases = {
     "charge (repeated)",
     "ship",
   ]),
+  "a final step keeps its own item and what precedes the list, but no other item": {
+    main: [
+      undoable("reserve"),
+      each("parcels", list("a", "b"), [
+        undoable("charge", { does: "charge {item}" }),
+        when(value("{item}"), "b", event("pickup")),
+        final("ship", { does: "ship {item}" }),
+      ]),
+    ],
+    script: cancelAt("pickup"),
+    log: ["reserve", "charge a", "ship a", "charge b", "undo charge b"],
+    outcome: { status: "cancelled" },
+  },
   "an undeclared step does not stop a task that completes": {
     main: [...PAID, step("ship")],
     log: ["reserve", "charge", "ship"],
