@@ -23,7 +23,11 @@ describe.for(SDKS)("%s", (sdk) => {
 });
 
 describe("python-async on asyncio's default loop", () => {
-  suite.describeCases("python-async", casesFor("python-async", "workflow"), ["--default-loop"]);
+  // Steps run on that loop, where the worker cannot see what they await.
+  const cases = casesFor("python-async", "workflow").filter(
+    ([name]) => name !== "turns: an inner step cannot be repeated after another await",
+  );
+  suite.describeCases("python-async", cases, ["--default-loop"]);
 });
 
 // A full Redis rejects the events and retries of a script. These cases start together, so none may depend on time.

@@ -13,6 +13,8 @@ let hangsNextStep = mode === "hang";
 await createWorker({
   nodes: nodes.split(","),
   concurrency: 15,
+  // The rejected orders would fill the test's output.
+  log: () => undefined,
   handlers: {
     order: async ({ id }, ctx) => {
       const record = (/** @type {object} */ entry) =>

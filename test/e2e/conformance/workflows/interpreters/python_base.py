@@ -10,7 +10,16 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from taskmesh import App, Backoff, NonRetryableError, Step, Task, Worker, current_task, new_event_loop
+from taskmesh import (
+    App,
+    Backoff,
+    NonRetryableError,
+    Step,
+    Task,
+    Worker,
+    current_task,
+    new_event_loop,
+)
 
 NODES, PORT, FOLDER = sys.argv[1], int(sys.argv[2]), Path(sys.argv[3])
 USES_DEFAULT_LOOP = "--default-loop" in sys.argv

@@ -55,7 +55,8 @@ export type Breach = (typeof BREACHES)[number];
 
 const FORMS = ["step", "step", "nested step", "child", "child saga"] as const;
 const DEFECTS = ["none", "none", "decline", "outage", "failed undo", "timeout"] as const;
-const ROWS = ["a", "b", "c", "d"];
+/** A run that ends after one row repeats no name, so no engine can object. The kills cannot end this many. */
+const ROWS = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
 export interface Order extends Setup {
   readonly seed: number;
