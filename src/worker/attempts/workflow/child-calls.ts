@@ -86,7 +86,7 @@ export class Submission extends Request {
 
   #mayReplace(claim: Claim): boolean {
     const { children } = this.run;
-    return !children.find(claim.id) && children.mayReplace(this.scope, this.name, claim);
+    return !children.find(claim.id) && children.mayReplace(this.scope, this.#spec);
   }
 
   async #send(claim: Claim): Promise<{ id: string }> {
@@ -134,7 +134,7 @@ export class Invocation extends Effect {
   override start(): void {
     const [{ run, recorded, scope }, claim, { type }] = [this, this.#claim, this.#spec.request];
     const isNew = run.children.find(claim.id) === undefined;
-    if (isNew && recorded === undefined && run.children.mayReplace(scope, type, claim)) {
+    if (isNew && recorded === undefined && run.children.mayReplace(scope, this.#spec)) {
       const submission = new Submission(scope, this.#spec);
       submission.stop(unmatchedChild(type, submission));
       return;
@@ -251,8 +251,8 @@ export class ChildrenWait extends Operation {
 
 function unmatchedChild(type: string, { resolveCommand }: Submission): string {
   return (
-    `a child of type "${type}" has new data, while an earlier one has not been submitted again, so it could be that ` +
-    `child or another: give each child a { key }, deploy and retry the task. If they are new children, run ${resolveCommand} --not-done`
+    `a child of type "${type}" is new, while an earlier one has not been submitted again, so it could be that ` +
+    `child or another: give each child a key from the start. To submit the new children in addition to the earlier ones, run ${resolveCommand} --not-done`
   );
 }
 

@@ -106,9 +106,9 @@ export class KnownChildren {
     return { id, origin: { scope: scope.prefix, digest, isKeyed } };
   }
 
-  /** Whether a new child could stand for an earlier one that this scope has not submitted again. */
-  mayReplace(scope: Scope, type: string, { origin }: Claim): boolean {
-    return !origin.isKeyed && this.#groupOf(scope, type).unclaimed.size > 0;
+  /** Whether a new child could stand for an earlier one that this scope has not submitted again, even if it now has a key. */
+  mayReplace(scope: Scope, { request, isDeduplicated }: ChildSpec): boolean {
+    return !isDeduplicated && this.#groupOf(scope, request.type).unclaimed.size > 0;
   }
 
   /** Whether the child was submitted with other data, before a rollback or a retry from a step. */

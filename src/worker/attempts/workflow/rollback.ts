@@ -105,7 +105,8 @@ export class Rollback {
       : `check it, and run ${resolve} with --done and its --value, or with --not-done`;
     run.stopAt(
       { kind, name },
-      `the rollback needs step "${name}", but the replay has not reached it: deploy code that reaches it and retry the task, or ${remedy}`,
+      `the rollback needs step "${name}", but the replay has not reached it: restore the code that reaches it, or guard ` +
+        `any added step with ctx.patched, and retry the task. Or ${remedy}`,
     );
   }
 

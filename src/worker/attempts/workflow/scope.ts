@@ -102,7 +102,8 @@ export class Scope {
     if (problem === false) return;
     operation.stop(
       `the name "${given}" is repeated ${problem}, so one call could get another's result: read the list inside a ` +
-        "step and process it with ctx.each, or put the item's ID in the name. Then deploy and retry the task",
+        "step and process it with ctx.each, or put the item's ID in the name. Then deploy and retry the task. " +
+        "Under a new name, a finished call runs again",
     );
   }
 

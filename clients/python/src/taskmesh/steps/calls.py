@@ -121,7 +121,7 @@ class Replay:
         if new is None:
             return
         for id, old in self.journal.calls.items():
-            is_last = old.is_position and not old.scope and old.kind in EFFECT_KINDS
+            is_last = old.is_position and not old.scope and old.kind == pb.CALL_KIND_STEP
             matters = old.reversal == pb.REVERSAL_UNDO or is_last
             if matters and old.status == pb.CALL_STATUS_COMPLETED and id not in self.reached:
                 problem = (
