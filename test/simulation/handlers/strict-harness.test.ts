@@ -64,7 +64,7 @@ test.each<[string, Program, string]>([
   [
     "submits changing data without a key",
     async (ctx, runs) => [await ctx.submit("child", runs), await ctx.step("a", one)],
-    "{ key }",
+    "give each child a key",
   ],
   ["returns a result that cannot be stored", (ctx) => ctx.step("a", () => 1n), "cannot be stored"],
   [

@@ -75,7 +75,7 @@ test("a loop over rows that it reads outside a step is stopped, and ctx.each sen
   expect(await sendAll(true)).toMatchObject({ status: "completed", unsent: 0 });
 });
 
-test("children for rows that change between attempts are never dropped, and keys are the remedy", async () => {
+test("children for rows that change between attempts are never dropped or repeated", async () => {
   const task = new SimulatedTask();
   const unmarked = new Set([1, 2, 3, 4]);
   const handler =
@@ -91,8 +91,10 @@ test("children for rows that change between attempts are never dropped, and keys
   unmarked.clear();
   unmarked.add(4).add(3);
 
-  expect(await task.finish(handler(false))).toEqual(stoppedBy("give each child a { key }"));
+  expect(await task.finish(handler(false))).toEqual(stoppedBy("give each child a key"));
   task.mesh.decide(FactType.RETRIED);
+  expect(await task.finish(handler(true))).toEqual(stoppedBy("--not-done"));
+  task.mesh.decide(FactType.RESOLVED_NOT_DONE);
   expect((await task.finish(handler(true))).status).toBe("completed");
   expect(task.children).toEqual([1, 2, 3, 4]);
 });

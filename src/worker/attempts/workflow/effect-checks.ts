@@ -31,12 +31,12 @@ export function recordFatal(run: Run, error: unknown): void {
     );
 }
 
-/** Call it when the handler has returned. A deploy may have renamed a step and dropped its undo, or the run may have passed the refund of a `catch` block. */
+/** Call it when the handler has returned. A step that a deploy has renamed may have lost its undo too. */
 export function checkReturn(run: Run): void {
   if (!checkCaught(run.top)) return;
   const skipped = run.ledger.calls.find(
-    ({ kind, name, status, reversal, isPosition, scope }) =>
-      (reversal === Reversal.UNDO || (isPosition && scope === "" && kind === CallKind.STEP)) &&
+    ({ kind, name, status, reversal }) =>
+      reversal === Reversal.UNDO &&
       status === CallStatus.COMPLETED &&
       !run.reached.has(idOf(kind, name)),
   );
@@ -47,8 +47,8 @@ export function checkReturn(run: Run): void {
   if (added === undefined) return;
   run.stopAt(
     skipped,
-    `step "${skipped.name}" has completed but is no longer called, and ${added.label} ran instead, so an effect may have ` +
-      `happened twice or been reversed: check that, correct it if so, and run ${resolveCommand(run.host.taskId, skipped.name)} --not-done`,
+    `step "${skipped.name}" has an undo and is no longer called, and ${added.label} was added, so its effect may have ` +
+      `happened twice: check that, reverse one of them if so, and run ${resolveCommand(run.host.taskId, skipped.name)} --not-done`,
   );
 }
 

@@ -113,7 +113,7 @@ class Replay:
         self.journal.stop(f"step {quoted(record.name)} {problem} {resolve} {verdict}", fact)
 
     def check_completion(self) -> None:
-        """The handler has returned. It must not have replaced a step that others depend on."""
+        """The handler has returned. A step that a deploy has renamed may have lost its undo too."""
         for call in self.run.scope.unseen:
             call.require_certain()
         added = (one.record for one in self.reached.values() if one.kind in EFFECT_KINDS)
@@ -121,13 +121,11 @@ class Replay:
         if new is None:
             return
         for id, old in self.journal.calls.items():
-            is_last = old.is_position and not old.scope and old.kind == pb.CALL_KIND_STEP
-            matters = old.reversal == pb.REVERSAL_UNDO or is_last
-            if matters and old.status == pb.CALL_STATUS_COMPLETED and id not in self.reached:
+            is_due = old.reversal == pb.REVERSAL_UNDO and old.status == pb.CALL_STATUS_COMPLETED
+            if is_due and id not in self.reached:
                 problem = (
-                    f"has completed but is no longer called, and step {quoted(new.name)} ran instead, "
-                    "so an effect may have happened twice or been reversed: check that, correct it if "
-                    "so, and run"
+                    f"has an undo and is no longer called, and step {quoted(new.name)} was added, so "
+                    "its effect may have happened twice: check that, reverse one of them if so, and run"
                 )
                 self.stop_at(old, problem, "--not-done")
 

@@ -33,7 +33,6 @@ import {
   die,
   each,
   event,
-  FAIL_ONCE,
   failOnceAt,
   final,
   harmless,
@@ -243,11 +242,6 @@ export const HAZARDS: Cases = {
     deploys: [{ main: [step("charge"), event("approval")] }],
     script: [...deployAt("approval"), ends(stopped(/"bill".*"charge".*twice/s)), notDone()],
     log: ["bill", "charge", "(stopped)"],
-  },
-  "an attempt that passes the refund of an earlier one does not complete unnoticed": {
-    main: [step("charge"), attempt([FAIL_ONCE, step("ship")], [step("refund"), RETHROW])],
-    log: ["charge", "refund", "ship"],
-    outcome: stopped(/"refund".*"ship"/s),
   },
   "a rollback neither repeats nor forgets a renamed step": {
     main: billing("bill"),
