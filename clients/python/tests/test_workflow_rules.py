@@ -97,7 +97,7 @@ def test_a_list_that_shrinks_loses_no_row(app: App, effects: list[int], has_each
             Simulation().finish(mail, retries=OSError)
 
 
-def test_a_shrinking_list_of_children_stops_until_they_have_keys(app: App) -> None:
+def test_a_shrinking_list_of_children_stops_even_if_keys_are_added(app: App) -> None:
     marked, options = set(), {"has_keys": False}
 
     @app.task
@@ -115,7 +115,9 @@ def test_a_shrinking_list_of_children_stops_until_they_have_keys(app: App) -> No
     with pytest.raises(TaskStoppedError, match="give each child a key"):
         mesh.finish(mail, retries=OSError)
     options["has_keys"] = True
-    marked.discard(1)
+    with pytest.raises(TaskStoppedError, match="--not-done"):
+        mesh.finish(mail)
+    marked.clear()
     marked.add(4)
     mesh.finish(mail)
 

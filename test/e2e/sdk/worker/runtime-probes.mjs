@@ -11,7 +11,7 @@ const connection = JSON.parse(connectionJson);
 /** Depends on how the runtime's combinators and `await` subscribe to a promise. */
 const race = workflow(async (_, ctx) => {
   const winners = [];
-  for (const combine of [Promise.race, Promise.any]) {
+  for (const combine of [(calls) => Promise.race(calls), (calls) => Promise.any(calls)]) {
     const lost = ctx.sleep("lost", 1_000).then(() => "revived");
     winners.push(
       await combine.call(Promise, [
@@ -31,7 +31,7 @@ const marked = async (_, ctx) => {
     delay(n).then(() => ctx.step("a", () => n)),
   );
   for (const name of ["before", "before", "after", "after"]) {
-    for (let hops = 0; hops < 100; hops += 1) await undefined;
+    for (let hops = 0; hops < 100; hops += 1) await Promise.resolve();
     if (name === "after") await delay(1);
     await ctx.step(name, () => 1);
   }
