@@ -2,6 +2,7 @@
 // repeats a name or overlaps calls awaits only `ctx`. Only then does every replay make the calls in the same order.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { idOf } from "../../../contract/workflow/journal.js";
+import { CallKind } from "../../../gen/mesh/v1/workflow.js";
 import { Names } from "./names.js";
 import type { Operation } from "./operation.js";
 import type { Run } from "./run.js";
@@ -84,7 +85,16 @@ export class Scope {
   receive(operation: Operation, isNew: boolean): void {
     this.open.delete(operation);
     this.turn = currentTurn();
-    this.#mayBeReordered = (isNew || this.#mayBeReordered) && this.isWaiting;
+    const isUnordered = isNew && !this.#isDecidedByTime(operation);
+    this.#mayBeReordered = (isUnordered || this.#mayBeReordered) && this.isWaiting;
+  }
+
+  /** The mesh's times decide a race of known waits, whose outcomes earlier releases did not record. */
+  #isDecidedByTime(operation: Operation): boolean {
+    const isTimed = ({ kind }: Operation): boolean =>
+      kind === CallKind.SLEEP || kind === CallKind.EVENT;
+    const isKnown = operation.recorded !== undefined || operation.kind === CallKind.EVENT;
+    return isKnown && isTimed(operation) && [...this.open].every(isTimed);
   }
 
   /** Stops the task if the numbers of a repeated name could differ from those of another run. */
