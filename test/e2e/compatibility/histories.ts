@@ -92,6 +92,8 @@ const CASES: Readonly<Record<string, Case>> = {
     after: ["cancel"],
     effects: "charge:a +refund:b",
     task: { ...CANCELLED, children: { total: 1, cancelled: 1 } },
+    // Format 7 has named the child only in the suspension, which the loss of its worker can end.
+    sinceFormat: 8,
   },
   failed_invoke: {
     before: [1, "scheduled"],
