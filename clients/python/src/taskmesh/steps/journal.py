@@ -66,6 +66,8 @@ class Journal:
         self._consumed: set[str] = set()
         self._unsent: list[StepWrite] = []
         self._waiters: list[tuple[int, Callable[[], object]]] = []
+        #: Set while the callbacks of a write are running.
+        self._deferred: list[Callable[[], object]] | None = None
         #: The sequence up to which facts are durable. It is -1 until the mesh's version is known.
         self._durable = 0 if run.connection.known_version >= WORKFLOW_VERSION else -1
         self._is_sending = False
@@ -103,6 +105,12 @@ class Journal:
             else:
                 self._waiters.append((self.sequence, callback))
                 self._start_sending()
+
+    def defer(self, callback: Callable[[], object]) -> bool:
+        """Returns whether the callbacks of a write are running. It then calls this one last."""
+        if self._deferred is not None:
+            self._deferred.append(callback)
+        return self._deferred is not None
 
     async def flush(self, mode: Mode) -> None:
         if not self.is_durable:
@@ -190,15 +198,21 @@ class Journal:
                 await self._send(group)
             with self._run.lock:
                 self._durable = group[-1].fact.sequence if group else max(0, self._durable)
-                waiters, self._waiters = self._waiters, []
-                for sequence, callback in waiters:
-                    if sequence <= self._durable:
-                        callback()
-                    else:
-                        self._waiters.append((sequence, callback))
+                self._notify_waiters()
                 if not self._unsent:
                     self._is_sending = False
                     return
+
+    def _notify_waiters(self) -> None:
+        waiters, self._waiters, self._deferred = self._waiters, [], []
+        for sequence, callback in waiters:
+            if sequence <= self._durable:
+                callback()
+            else:
+                self._waiters.append((sequence, callback))
+        deferred, self._deferred = self._deferred, None
+        for callback in deferred:
+            callback()
 
     async def _send(self, group: list[StepWrite]) -> None:
         try:

@@ -167,6 +167,9 @@ class Scheduler:
         if not journal.is_durable:
             journal.after(self._on_change)
             return
+        # A wait has no wake time until its own callback has run.
+        if journal.defer(self._on_change):
+            return
         # Only a response shows that no event has arrived, and no child has finished, before a time.
         is_racing = any(call.needs_refresh for call in replay.waiting)
         known_ms = journal.state.now_ms if is_racing else journal.now_ms()
