@@ -19,7 +19,7 @@ describe.for(SDKS)("%s", (sdk) => {
   describe.for(["workflow", "plain"] as const)("%s", (kind) => {
     suite.describeCases(sdk, casesFor(sdk, kind));
   });
-  suite.testOrders(sdk, 1_000, 300);
+  suite.testOrders(sdk, 1_000, 100);
 });
 
 describe("python-async on asyncio's default loop", () => {

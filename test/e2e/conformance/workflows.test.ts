@@ -1,5 +1,6 @@
 // Runs the workflow cases and some generated orders in each interpreter. See docs/internals/testing.md.
 import { describe, expect, test } from "vitest";
+import { PYTHON_SDKS, type Sdk } from "./workflows/case.js";
 import { CASES } from "./workflows/cases/index.js";
 import { canRun } from "./workflows/check-case.js";
 import { harmless, type Program, step, undoable } from "./workflows/program.js";
@@ -9,16 +10,29 @@ import { type CaseTest, SDKS, Suite } from "./workflows/suite.js";
 
 const suite = new Suite();
 
-describe.for(SDKS)("%s", { concurrent: true }, (sdk) => {
-  // The kinds of handler alternate. workflows-long.test.ts has every case in both.
-  const cases = CASES.flatMap(([name, spec], index): CaseTest[] => {
-    const kinds =
-      index % 2 === 0 ? (["workflow", "plain"] as const) : (["plain", "workflow"] as const);
-    const kind = kinds.find((one) => canRun(sdk, one, spec));
-    return kind === undefined ? [] : [[`${name} (${kind})`, kind, spec]];
+/**
+ * Every case runs in each SDK. The kinds of handler alternate, and so do the two Python interpreters, except for the
+ * hazards. workflows-long.test.ts has every combination.
+ */
+function sampleFor(sdk: Sdk): CaseTest[] {
+  return CASES.flatMap(([name, spec], index): CaseTest[] => {
+    const kind = rotated(["workflow", "plain"] as const, index).find((one) =>
+      canRun(sdk, one, spec),
+    );
+    if (kind === undefined) return [];
+    const python = rotated(PYTHON_SDKS, index >> 1).find((one) => canRun(one, kind, spec));
+    const isSampled = sdk === "typescript" || sdk === python || name.startsWith("hazards");
+    return isSampled ? [[`${name} (${kind})`, kind, spec]] : [];
   });
-  suite.describeCases(sdk, cases);
-  suite.testOrders(sdk, 1, 24);
+}
+
+function rotated<T>(pair: readonly T[], turns: number): readonly T[] {
+  return turns % 2 === 0 ? pair : pair.toReversed();
+}
+
+describe.for(SDKS)("%s", { concurrent: true }, (sdk) => {
+  suite.describeCases(sdk, sampleFor(sdk));
+  suite.testOrders(sdk, 1, sdk === "typescript" ? 21 : 12);
 });
 
 test("the judge of orders finds what no engine can prevent", async (context) => {

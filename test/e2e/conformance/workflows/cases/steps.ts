@@ -310,6 +310,18 @@ export const STEPS: Cases = {
     children: { pay: step("charge") },
     log: ["charge", "charge", "charge", "charge"],
   },
+  "items that start to sleep together all wake": {
+    main: loop(
+      list(1, 2, 3),
+      each(
+        "rows",
+        list("a", "b", "c", "d"),
+        [when(value("{item}"), "d", IO, step("work")), sleep("nap", 50)],
+        4,
+      ),
+    ),
+    log: Array<string>(9).fill("work"),
+  },
   "each can be repeated": {
     main: loop(list(1, 2), [each("rows", list("a"), SEND), sleep("nap", 10)]),
     log: ["send a", "send a"],

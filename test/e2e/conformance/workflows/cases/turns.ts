@@ -5,7 +5,6 @@ import {
   completed,
   DEPLOY,
   ends,
-  kill,
   release,
   requested,
   RETRY,
