@@ -13,13 +13,7 @@ const race = workflow(async (_, ctx) => {
   const winners = [];
   for (const combine of [(calls) => Promise.race(calls), (calls) => Promise.any(calls)]) {
     const lost = ctx.sleep("lost", 1_000).then(() => "revived");
-    winners.push(
-      await combine.call(Promise, [
-        ctx.waitForEvent("never"),
-        lost,
-        ctx.step("quick", () => "step"),
-      ]),
-    );
+    winners.push(await combine([ctx.waitForEvent("never"), lost, ctx.step("quick", () => "step")]));
     winners.push(await lost);
   }
   return winners;
