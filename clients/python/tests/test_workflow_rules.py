@@ -143,7 +143,7 @@ def test_a_renamed_step_with_an_undo_does_not_run_again(
     if is_guarded:
         mesh.finish(order)
     else:
-        with pytest.raises(TaskStoppedError, match="taskmesh resolve test 'charge' --done"):
+        with pytest.raises(TaskStoppedError, match="taskmesh resolve test 'charge' --not-done"):
             mesh.finish(order)
 
     assert effects == ["charge"]
