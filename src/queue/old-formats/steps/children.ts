@@ -68,7 +68,7 @@ export function convertChildWaits(history: History): void {
     for (const first of markers.slice(0, 1))
       history.add(first.position, first, { ...call, type: FactType.STARTED });
     if (last === undefined || !isOutcome(last)) continue;
-    const outcome = outcomeOf(jsonOf<Checkpoint>(last));
+    const outcome = outcomeOf(jsonOf(last) as Checkpoint);
     const hasFailures = outcome.completed < outcome.total;
     // Failed children were counted again unless the handler had acted on them. In a plain handler, they always were.
     const action = history.rows.find(

@@ -113,7 +113,7 @@ export class History {
   valuesOf<Value>(type: string): Value[] {
     return this.ofType(type)
       .filter((marker) => this.isCurrent(marker))
-      .map(jsonOf<Value>);
+      .map((one) => jsonOf(one) as Value);
   }
 
   /** The position of the last marker of a type, or -1. */
@@ -171,9 +171,8 @@ export function justBefore(position: number): number {
 }
 
 /** @throws SyntaxError */
-// oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- each marker has its own format
-export function jsonOf<Value>({ value }: OldRecord): Value {
-  return JSON.parse(value || "null") as Value;
+export function jsonOf({ value }: OldRecord): unknown {
+  return JSON.parse(value || "null");
 }
 
 export function numbered(name: string, number: number): string {

@@ -78,7 +78,7 @@ export class OldChildren {
     const history = this.#history;
     const unkeyedSlots = new Set<string>();
     for (const marker of history.ofType("submitted")) {
-      const value = jsonOf<Submitted>(marker);
+      const value = jsonOf(marker) as Submitted;
       const add = (id: string, isKeyed: boolean, step: string | undefined): void => {
         const firstAt = this.#submissions.get(id)?.firstAt ?? marker.position;
         this.#submissions.set(id, { isKeyed, step, firstAt, lastAt: marker.position });

@@ -14,12 +14,12 @@ const INHERITED_WAIT = "a wait has taken over an earlier one, with a timeout of 
 export const OBSTACLES: Readonly<Record<string, (marker: Marker) => string | false>> = {
   races: () => NATIVE_RACE,
   paced: () => NATIVE_RACE,
-  call: (marker) => jsonOf<{ open?: unknown }>(marker).open !== undefined && NATIVE_RACE,
+  call: (marker) => (jsonOf(marker) as { open?: unknown }).open !== undefined && NATIVE_RACE,
   strict: () => SHARED_NAMES,
   aligned: () => SHARED_NAMES,
   notice: ({ subject }) => subject.startsWith("shared-name:") && SHARED_NAMES,
   causes: (marker) =>
-    jsonOf<[string, Cause][]>(marker).some(([, cause]) => isUnordered(cause)) && SHARED_NAMES,
+    (jsonOf(marker) as [string, Cause][]).some(([, cause]) => isUnordered(cause)) && SHARED_NAMES,
   timeout: () => INHERITED_WAIT,
   limit: () => INHERITED_WAIT,
   "timed-out": () => "its wait for the handle of a child has timed out",
@@ -71,7 +71,7 @@ export function checkPaths(history: History, order: PythonOrder, names: StepName
 /** A journal lists only the patches that apply. For the others, the task is still before its position. */
 export function convertPatches(history: History): void {
   for (const marker of history.ofType("patched")) {
-    const value = jsonOf<Record<string, boolean> | [string, [number, boolean][]][]>(marker);
+    const value = jsonOf(marker) as Record<string, boolean> | [string, [number, boolean][]][];
     const decisions = Array.isArray(value)
       ? value.flatMap(([name, calls]) =>
           calls.map(([number, applies]) => [numbered(name, number), applies] as const),

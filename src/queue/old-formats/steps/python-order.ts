@@ -31,7 +31,7 @@ export class PythonOrder {
   constructor(history: History) {
     this.#history = history;
     for (const marker of history.ofType("record")) {
-      const value = jsonOf<Record<string, string[] | undefined>>(marker);
+      const value = jsonOf(marker) as Record<string, string[] | undefined>;
       const { entries = [], restarts = [] } = value;
       for (const key of value["void"] ?? []) this.entries.delete(key);
       for (const key of restarts) this.restarts.set(key, (this.restarts.get(key) ?? 0) + 1);

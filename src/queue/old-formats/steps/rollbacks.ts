@@ -25,7 +25,7 @@ export function convertRollbacks(history: History, names: StepNames): void {
 /** Its subject is "<fence>:<try>:<step>". Try 0 only declares the undo of an invocation or of a stored result. */
 function convertAnnouncement(history: History, names: StepNames, marker: Marker): void {
   const { subject, position } = marker;
-  const step = jsonOf<string>(marker);
+  const step = jsonOf(marker) as string;
   const call = names.callOf(step);
   const isSettled = position < Math.max(history.lastOf("retried"), history.lastOf("rolled-back"));
   if (call.kind === CallKind.INVOKE)
@@ -53,7 +53,7 @@ function convertLateResult(history: History, call: CallFields, tryId: string): v
   const name = `late:${tryId}`;
   const event = (history.marker(name, KIND.WAIT) ?? history.marker(name, KIND.EVENT))?.event;
   if (event === undefined) return;
-  const { hasReturned, result } = jsonOf<{ hasReturned?: boolean; result?: unknown }>(event);
+  const { hasReturned, result } = jsonOf(event) as { hasReturned?: boolean; result?: unknown };
   const add = (value: string): void =>
     history.add(END, event, { ...call, type: FactType.COMPLETED }, value);
   if (hasReturned === true) add(result === undefined ? "" : JSON.stringify(result));

@@ -21,8 +21,8 @@ export class StepNames {
   constructor(history: History, order: PythonOrder) {
     this.#history = history;
     this.#order = order;
-    this.#announced = new Set(history.ofType("undoable").map(jsonOf<string>));
-    this.#outer = new Set(history.ofType("nested").map(jsonOf<string>));
+    this.#announced = new Set(history.ofType("undoable").map((one) => jsonOf(one) as string));
+    this.#outer = new Set(history.ofType("nested").map((one) => jsonOf(one) as string));
     this.#undone = new Set(history.ofType("undone").map(({ subject }) => split(subject)[1]));
     const results = history.calls.filter(({ kind }) => kind === KIND.RUN).map(({ name }) => name);
     const undos = Array.from(this.#announced, (name) => UNDO_PREFIX + name);

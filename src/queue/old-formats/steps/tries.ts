@@ -38,7 +38,9 @@ export class Tries {
     this.#history = history;
     this.#order = order;
     this.#names = names;
-    for (const fields of history.ofType("amended").map(jsonOf<StoredError & { id: string }>))
+    for (const fields of history
+      .ofType("amended")
+      .map((one) => jsonOf(one) as StoredError & { id: string }))
       this.#amendments.set(fields.id, { ...this.#amendments.get(fields.id), ...fields });
   }
 
@@ -180,7 +182,7 @@ export class Tries {
 
   /** TypeScript has stored a thrown string as such. */
   #errorOf(marker: Marker): StoredError {
-    const error = jsonOf<StoredError | string | null>(marker);
+    const error = jsonOf(marker) as StoredError | string | null;
     return typeof error === "string" ? {} : (error ?? {});
   }
 }
@@ -188,7 +190,7 @@ export class Tries {
 /** Turns either SDK's ChildFailedError into the value of a ReadyOutcome. */
 function childFailureOf(marker: Marker, step: string): string {
   const [, type, id] = /^child:(.+):([^:#]+)/s.exec(step) ?? [];
-  const { errorName, message = "" } = jsonOf<{ errorName?: string; message?: string }>(marker);
+  const { errorName, message = "" } = jsonOf(marker) as { errorName?: string; message?: string };
   const [, status = "dead", text] = / is (dead|cancelled|gone)(?:: (.*))?$/s.exec(message) ?? [];
   const [name, rest] = errorName === undefined ? split(text ?? "") : [errorName, ` ${text}`];
   return JSON.stringify({
