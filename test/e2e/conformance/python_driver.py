@@ -23,6 +23,7 @@ from taskmesh import (
     TaskmeshError,
     Worker,
     current_task,
+    new_event_loop,
 )
 
 STYLE, NODES, TYPE = sys.argv[1:]
@@ -283,4 +284,5 @@ async def main() -> None:
     await asyncio.gather(workers[0].run(), serve())
 
 
-asyncio.run(main())
+with asyncio.Runner(loop_factory=new_event_loop) as runner:
+    runner.run(main())
