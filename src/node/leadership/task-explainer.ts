@@ -79,12 +79,12 @@ export class TaskExplainer {
     const { status, queue, type, externalId } = task;
     const ownerProblems =
       status === TaskStatus.RUNNING ? workerWaitReasons(task.workerId, task.type, leader) : [];
-    const stored =
-      status === TaskStatus.DEAD ? await unlessUnavailable(redis.reader.getJournal(id)) : undefined;
+    const hasFailed = status === TaskStatus.DEAD || status === TaskStatus.CANCELLED;
+    const stored = hasFailed ? await unlessUnavailable(redis.reader.getJournal(id)) : undefined;
     const reasons = isWaiting
       ? leader.waitReasons.of(task, context)
       : [...stateReasons(task, attempts, finishingEntry, stored), ...ownerProblems];
-    const ownReasons = [...reasons, ...rollbackReasons(task)];
+    const ownReasons = [...reasons, ...rollbackReasons(task, stored)];
     const parent = await unlessUnavailable(this.#rolledBackParent(task));
     return {
       ...{ id, status, queue, attempts },

@@ -2,10 +2,11 @@
 import { shellQuote } from "../../contract/presentation.js";
 import { deathReason, type DeathReason } from "../../contract/resources/task.js";
 import { type CallState, isFailure, STOPPED_ERROR } from "../../contract/workflow/journal.js";
+import { planRollback } from "../../contract/workflow/rollback-plan.js";
 import { stoppedChildOf } from "../../contract/workflow/stops.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { Reason } from "../../gen/mesh/v1/task_why.js";
-import { CallKind } from "../../gen/mesh/v1/workflow.js";
+import { CallKind, CallStatus, Reversal } from "../../gen/mesh/v1/workflow.js";
 import type { StoredJournal } from "../redis/steps/journal-reader.js";
 import { seenFailureError } from "../redis/steps/retry-rules.js";
 import type { RolledBackParent } from "../redis/steps/rolled-back-parents.js";
@@ -61,14 +62,26 @@ export function explainDeath(
 }
 
 /** A rollback that has stopped is part of the task's death. */
-export function rollbackReasons(task: Task): Reason[] {
+export function rollbackReasons(task: Task, stored?: StoredJournal): Reason[] {
   const { rollback } = task;
-  if (rollback?.state === "finished")
+  if (rollback === undefined) return stored === undefined ? [] : keptReasons(stored);
+  if (rollback.state === "finished")
     return [reason("rolled_back", `${UNDONE_MESSAGE}; a retry runs the undone steps again`)];
-  if (rollback?.state !== "active") return [];
+  if (rollback.state !== "active") return [];
   const status = rollback.status === TaskStatus.DEAD ? "dead" : "cancelled";
   const message = `it ${rollbackCause(task)} and is rolling back: it becomes ${status} once its undos have run`;
   return [reason("rolling_back", message)];
+}
+
+function keptReasons({ id, journal }: StoredJournal): Reason[] {
+  const { isFinal, undos } = planRollback(journal, id);
+  const kept = journal.calls.filter(
+    ({ reversal, status, isUndone }) =>
+      reversal === Reversal.UNDO && status === CallStatus.COMPLETED && !isUndone,
+  );
+  if (!isFinal || undos.length > 0 || kept.length === 0) return [];
+  const names = listText(kept, ({ name }) => JSON.stringify(name));
+  return [reason("not_undone", `a final step has completed, so it has not undone ${names}`)];
 }
 
 function rollbackCause({ rollback }: Task): string {

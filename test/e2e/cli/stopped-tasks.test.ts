@@ -108,3 +108,30 @@ test("why gives the retry that the mesh accepts", async () => {
     expect((await run("retry", id)).code).toBe(data ? 1 : 0);
   }
 });
+
+test("a task that is cancelled after a final step names the effects that it keeps", async () => {
+  const worker = createWorker({
+    nodes: mesh.addressOf("n1"),
+    stopOnSignals: false,
+    handlers: {
+      parcel: async ({ data: ships }, ctx) => {
+        await ctx.step("charge", () => "ch_1", { undo: () => true });
+        if (ships === true) await ctx.step("ship", () => true, { final: true });
+        await ctx.waitForEvent("delivered");
+      },
+    },
+  });
+  await worker.start();
+  onTestFinished(() => worker.stop());
+
+  for (const ships of [true, false]) {
+    const { id } = await mesh.http.submit({ type: "parcel", data: ships });
+    await expect.poll(() => output("why", id)).toContain('"delivered"');
+    await output("cancel", id);
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ status: "cancelled" });
+    for (const command of ["why", "task"])
+      expect(await output(command, id)).toContain(
+        ships ? 'a final step has completed, so it has not undone "charge"' : "its undos have run",
+      );
+  }
+});

@@ -19,7 +19,7 @@ import type { ReasonJson, WhyJson } from "../../../contract/resources/why.js";
 const MAX_VALUE_CHARS = 60;
 const MAX_ERROR_CHARS = 200;
 const RECENT_FAILURES = 10;
-const REMEDY_CODES = ["stopped", "rolling_back", "rolled_back", "parent_rolled_back"];
+const REMEDY_CODES = ["stopped", "rolling_back", "rolled_back", "not_undone", "parent_rolled_back"];
 const COLUMNS: readonly (string | Column)[] = [
   { title: "NAME", minWidth: 10 },
   "KIND",

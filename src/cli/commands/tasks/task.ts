@@ -69,7 +69,8 @@ async function showTask(id: string, options: TaskOptions): Promise<void> {
   const { stopLines, failureLines } = await readStepProblems(task.id, options);
   printLines([...taskDetails(task, stopLines), ...failureLines]);
   if (hasStopError(task) && task.stopped === true) return;
-  if (task.status === "dead" || task.rollback !== undefined) await showRemedy(task.id, options);
+  const hasFailed = task.status === "dead" || task.status === "cancelled";
+  if (hasFailed || task.rollback !== undefined) await showRemedy(task.id, options);
 }
 
 // `taskmesh cancel`: cancels a task.
