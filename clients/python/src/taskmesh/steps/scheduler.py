@@ -37,7 +37,7 @@ class Scheduler:
         self._timers: dict[object, TimerCall] = {}
         self._is_active = self._is_watching = self._is_advancing = False
         self._quiet_iterations = 0
-        self._alarm_at = self._idle_since = math.inf
+        self._alarm_at = self._idle_since = self._held_since = math.inf
         self._refreshed_at = time.monotonic()
         replay.on_change = self._on_change
 
@@ -130,6 +130,8 @@ class Scheduler:
     def _deliver(self, may_be_new: bool) -> bool:
         outcomes = self._replay.outcomes
         while outcomes and (may_be_new or not outcomes[0][0]):
+            if self._journal.is_rolling_back and self._must_await_items(outcomes[0][3].scope):
+                return False
             is_new, _, _, call = heapq.heappop(outcomes)
             if call.is_live:
                 self._replay.turn += 1
@@ -137,6 +139,18 @@ class Scheduler:
                 self._on_activity()
                 return True
             self._replay.busy.discard(call)
+        return False
+
+    def _must_await_items(self, scope: Scope) -> bool:
+        """An outcome may unwind the scope before an item that is doing I/O has reached its undo.
+
+        The wait is limited, because the item may instead be waiting for that outcome.
+        """
+        items = (one for one in self._replay.scopes if one is not scope and not one.open_calls)
+        if any(scope in one.lineage() for one in items) and self._replay.is_rollback_unreached():
+            self._held_since = min(self._held_since, time.monotonic())
+            return time.monotonic() < self._held_since + LINGER_SECONDS
+        self._held_since = math.inf
         return False
 
     def _adopt_timers(self) -> bool:

@@ -37,6 +37,7 @@ import {
   final,
   harmless,
   invoke,
+  IO,
   list,
   loop,
   mail,
@@ -217,6 +218,17 @@ export const ROLLBACKS: Cases = {
     script: [requested("charge"), requested("reserve"), release("charge")],
     log: [["charge", "reserve (declined)"], "undo charge"],
     outcome: dead(/reserve was declined/),
+  },
+  "a failure next to a list undoes the items that do I/O between their steps": {
+    main: all(each("stock", list("a"), [IO, undoable("reserve"), IO, undoable("pack")]), [
+      harmless("quote"),
+      undoable("charge"),
+    ]),
+    faults: { quote: ["hold"], charge: ["decline"] },
+    script: [requested("quote"), requested("pack"), release("quote")],
+    log: [["reserve", "pack", "quote"], "charge (declined)", "undo pack", "undo reserve"],
+    outcome: dead(/charge was declined/),
+    only: ASYNC_SDKS,
   },
   "a cancellation finishes a charge that is in flight, and refunds it": {
     main: [...PAID, event("approval")],
