@@ -51,7 +51,7 @@ export const STEP_LIMITS = {
   events: 10_000,
   eventBytes: 8 * 1_048_576,
   /** Per task, for other facts and for names with the reserved prefix. These do not count toward the limits above. */
-  reservedSteps: 40_000,
+  reservedSteps: 60_000,
   reservedStepBytes: 16 * 1_048_576,
   reservedEvents: 40_000,
   reservedEventBytes: 32 * 1_048_576,

@@ -7,6 +7,14 @@ export const STOPPED_ERROR = "TaskStoppedError";
 /** Distinguishes an undo from its step wherever only a name is given. */
 export const UNDO_PREFIX = "undo:";
 
+const UNADDRESSABLE_KINDS = [
+  CallKind.UNDO,
+  CallKind.PATCH,
+  CallKind.NOW,
+  CallKind.TIMER,
+  CallKind.ITEM,
+];
+
 /** A stored fact. */
 export interface Entry {
   readonly fact: Fact;
@@ -347,7 +355,7 @@ export function stepNameOf({ kind, name }: Pick<CallState, "kind" | "name">): st
 
 /** Whether operators see the call, and can retry from it. */
 export function isAddressable({ kind }: Pick<CallState, "kind">): boolean {
-  return ![CallKind.UNDO, CallKind.PATCH, CallKind.NOW, CallKind.TIMER].includes(kind);
+  return !UNADDRESSABLE_KINDS.includes(kind);
 }
 
 export function isFailure({ status, end }: CallState): boolean {

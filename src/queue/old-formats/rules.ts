@@ -50,4 +50,7 @@ export const RULE = {
   COMPACT_LISTINGS: 8,
   /** A rollback stops the invoked children that only its task's suspension names. */
   INVOKED_BY_SUSPENSION: 8,
+
+  /** A task has up to 60,000 reserved records, instead of 40,000. */
+  MANY_RECORDS: 9,
 } as const;

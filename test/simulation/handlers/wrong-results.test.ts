@@ -61,8 +61,8 @@ test("a loop over rows that it reads outside a step is stopped, and ctx.each sen
     const flaky = new Set([2]);
     const outcome = await new SimulatedTask().finish(async (_, ctx) => {
       const send = async (row: number): Promise<void> => {
-        await ctx.step("send", () => unsent.delete(row));
         if (flaky.delete(row)) throw new Error("connection lost");
+        await ctx.step("send", () => unsent.delete(row));
       };
       const rows = await io([...unsent]);
       if (useEach) await ctx.each("rows", rows, { key: (row) => row }, send);
@@ -94,7 +94,7 @@ test("children for rows that change between attempts are never dropped or repeat
   expect(await task.finish(handler(false))).toEqual(stoppedBy("give each child a key"));
   task.mesh.decide(FactType.RETRIED);
   expect(await task.finish(handler(true))).toEqual(stoppedBy("--not-done"));
-  task.mesh.decide(FactType.RESOLVED_NOT_DONE);
+  task.mesh.decide(FactType.RESOLVED_NOT_DONE, { kind: CallKind.SUBMIT, name: "child" });
   expect((await task.finish(handler(true))).status).toBe("completed");
   expect(task.children).toEqual([1, 2, 3, 4]);
 });
@@ -254,7 +254,7 @@ test("an unfinished item that has left its list stops the task", async () => {
     }),
   );
 
-  expect(outcome).toEqual(stoppedBy('"rows/1/day" is unfinished, but its item has left the list'));
+  expect(outcome).toEqual(stoppedBy('"rows/1" is unfinished, but has left the list'));
 });
 
 test("a renamed step that has lost its undo keeps the task from completing", async () => {

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from .gen import workflow_pb2 as pb
+from .steps.calls import EFFECT_KINDS, UNPLACED_KINDS
 from .steps.journal import apply_fact, has_outcome
 from .steps.names import UNDO_PREFIX, quoted
-
-EFFECT_KINDS = (pb.CALL_KIND_STEP, pb.CALL_KIND_INVOKE)
-#: These do not show how far a scope has come.
-UNPLACED_KINDS = (pb.CALL_KIND_UNDO, pb.CALL_KIND_PATCH, pb.CALL_KIND_NOW, pb.CALL_KIND_TIMER)
 
 
 class MemoryJournal:

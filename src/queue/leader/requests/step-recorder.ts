@@ -292,7 +292,8 @@ function storedFormOf(step: StepWrite): StepWrite {
     return withBudget(kind === StepKind.UNDOABLE ? { ...step, kind: StepKind.RUN } : step);
   const name = `${fence}:${fact.type === FactType.STOPPED ? "stop" : fact.sequence}`;
   // A task that has reached its limit must still be able to roll back.
-  const isCounted = OUTCOMES.includes(fact.type) && fact.kind !== CallKind.UNDO;
+  const isCounted =
+    OUTCOMES.includes(fact.type) && ![CallKind.UNDO, CallKind.ITEM].includes(fact.kind);
   return { taskId, fence, kind, name, value, fact, reserved: isCounted ? undefined : true };
 }
 

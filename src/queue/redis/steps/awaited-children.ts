@@ -92,7 +92,10 @@ export async function outcomeOfChildren(
   const failed: Record<string, string> = {};
   // The time of the last finish matters only in a race.
   const isRaced = stored.journal.calls.some(
-    (other) => other !== call && other.status === CallStatus.OPEN && other.kind !== CallKind.EACH,
+    (other) =>
+      other !== call &&
+      other.status === CallStatus.OPEN &&
+      ![CallKind.EACH, CallKind.ITEM].includes(other.kind),
   );
   if (hasFailures || isRaced) {
     outcome.atMs = call.start?.atMs ?? 0;

@@ -55,7 +55,7 @@ export function seenFailureError({ id, journal, hasFacts }: StoredJournal): Queu
   if (call === undefined) return undefined;
   const message =
     `task ${id} made other calls after ${JSON.stringify(call.name)} failed, so a retry would replay that failure: ` +
-    `run taskmesh retry ${id} --from-step ${shellWord(call.name)}, which also repeats those calls`;
+    `run taskmesh retry ${id} --from-step ${shellWord(call.name)}, which also repeats every later step`;
   return new QueueError("not_retryable", message, { field: "fromStep" });
 }
 

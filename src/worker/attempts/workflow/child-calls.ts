@@ -44,6 +44,10 @@ export class Submission extends Request {
     const claim = this.#claim();
     // A rollback submits nothing, so this branch of the replay goes no further.
     if (rollback !== undefined && children.find(claim.id) === undefined) return;
+    if (children.find(claim.id) === undefined) {
+      this.scope.hasInserted ||= this.scope.isBeforePosition;
+      this.scope.checkSkippedSleep(this, `${this.kind} ${this.name}`);
+    }
     turns.requests.push(this);
     if (this.#mayReplace(claim)) this.#heldClaim = claim;
     else this.await(this.#send(claim));
@@ -106,6 +110,7 @@ export class Invocation extends Effect {
 
   constructor(scope: Scope, spec: ChildSpec, policy: StepPolicy) {
     super(scope, CallKind.INVOKE, policy);
+    this.subject = spec.request.type;
     this.#spec = spec;
   }
 

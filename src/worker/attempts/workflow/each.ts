@@ -1,6 +1,6 @@
 // Processes a list. Each item has a scope of its own, so its names do not depend on the other items.
+import { resolveCommand } from "../../../contract/workflow/rollback-plan.js";
 import { CallKind, CallStatus, FactType } from "../../../gen/mesh/v1/workflow.js";
-import { checkItems } from "./effect-checks.js";
 import { shorten } from "./names.js";
 import { Operation, type Thrown } from "./operation.js";
 import { Scope } from "./scope.js";
@@ -42,8 +42,7 @@ export class Each<Item> extends Operation {
 
   override admit(): void {
     super.admit();
-    if (this.recorded !== undefined && this.run.rollback === undefined)
-      checkItems(this, new Set(this.#items.keys()));
+    if (this.recorded !== undefined && this.run.rollback === undefined) this.#checkMissing();
   }
 
   override start(): void {
@@ -61,12 +60,39 @@ export class Each<Item> extends Operation {
     return false;
   }
 
+  /** The rest of an item's work would be lost. */
+  #checkMissing(): void {
+    const { ledger, host } = this.run;
+    const item = ledger.calls.find(
+      ({ kind, name, scope, status }) =>
+        kind === CallKind.ITEM &&
+        status === CallStatus.OPEN &&
+        scope === `${this.name}/` &&
+        !this.#items.has(`${name}/`),
+    );
+    if (item === undefined) return;
+    this.run.stopAt(
+      item,
+      `item "${item.name}" is unfinished, but has left the list: read the list inside a step. To continue this task, put ` +
+        `the item back and retry, or finish it yourself and run ${resolveCommand(host.taskId, item.name)} --done`,
+    );
+  }
+
   async #processItem(prefix: string, item: Item, index: number): Promise<void> {
     const { run } = this;
     const scope = new Scope(run, this.scope, prefix);
+    const fields = { kind: CallKind.ITEM, name: prefix.slice(0, -1), scope: `${this.name}/` };
+    let hasStarted = false;
+    const isOpen = (): boolean =>
+      hasStarted || run.ledger.find(CallKind.ITEM, fields.name)?.status === CallStatus.OPEN;
+    scope.onStart = () => {
+      if (!isOpen()) this.record(FactType.STARTED, fields);
+      hasStarted = true;
+    };
     run.items.add(scope);
     try {
       this.#results[index] = await scope.enter(() => this.#fn(item, index));
+      if (isOpen() && run.isActive) this.record(FactType.COMPLETED, fields);
     } catch (error) {
       if (index < (this.#firstFailure?.index ?? Infinity)) this.#firstFailure = { error, index };
     }

@@ -1,15 +1,8 @@
-// Stops a task that would otherwise continue or finish with an effect that is unknown, repeated or left half done.
+// Stops a task that would otherwise continue or finish with an effect that is unknown or repeated.
 import { idOf } from "../../../contract/workflow/journal.js";
 import { resolveCommand } from "../../../contract/workflow/rollback-plan.js";
-import {
-  type Call,
-  CallKind,
-  CallStatus,
-  FactType,
-  Reversal,
-} from "../../../gen/mesh/v1/workflow.js";
+import { CallStatus, FactType, Reversal } from "../../../gen/mesh/v1/workflow.js";
 import { describeThrown } from "../outcome.js";
-import type { Operation } from "./operation.js";
 import type { Run } from "./run.js";
 import type { Scope } from "./scope.js";
 
@@ -52,23 +45,6 @@ export function checkReturn(run: Run): void {
   );
 }
 
-/** @param prefixes the scopes of the items that the list has now */
-export function checkItems({ run, name }: Operation, prefixes: ReadonlySet<string>): void {
-  const orphan = run.ledger.calls.find(
-    (call) =>
-      call.scope.startsWith(`${name}/`) &&
-      call.scope.length > name.length + 1 &&
-      isUnfinished(call) &&
-      !prefixes.has(call.scope.slice(0, call.scope.indexOf("/", name.length + 1) + 1)),
-  );
-  if (orphan === undefined) return;
-  run.stopAt(
-    orphan,
-    `step "${orphan.name}" is unfinished, but its item has left the list of "${name}": read the list inside a step. To ` +
-      `continue this task, put the item back and retry, or finish it yourself and run ${resolveCommand(run.host.taskId, orphan.name)} --done`,
-  );
-}
-
 /** Returns false if it has stopped the task. A fallback could add a second effect to one that is unknown. */
 function checkCaught({ unseen }: Scope): boolean {
   const unknown = unseen.find(
@@ -82,12 +58,4 @@ function checkCaught({ unseen }: Scope): boolean {
       "and its --value, or with --not-done. A retry calls it again with the same key",
   );
   return unknown === undefined;
-}
-
-/** An open wait before its scope's last call has lost a race. An undone call has a new key. */
-function isUnfinished({ kind, name, keyName, status, isPosition, isResolved }: Call): boolean {
-  if (isResolved || kind === CallKind.EACH) return false;
-  if (kind !== CallKind.STEP && kind !== CallKind.INVOKE)
-    return status === CallStatus.OPEN && isPosition;
-  return status === CallStatus.OPEN || (status === CallStatus.UNSPECIFIED && keyName === name);
 }

@@ -40,6 +40,8 @@ export abstract class Operation {
   name = "";
   /** The name that the handler has given it, if any. */
   given: string | undefined;
+  /** That name, or the type of its child. */
+  subject: string | undefined;
   isRepeat = false;
   /** What earlier runs have recorded about it. */
   recorded: Call | undefined;
@@ -98,6 +100,8 @@ export abstract class Operation {
   admit(): void {
     this.recorded = this.run.ledger.find(this.kind, this.name);
     this.scope.checkRepeat(this);
+    if (this.subject !== undefined)
+      this.scope.checkSkippedSleep(this, `${this.kind} ${this.subject}`);
     if (this.kind !== CallKind.NOW) recordSeen(this.scope);
     if (this.recorded !== undefined && this.isReplayable(this.recorded))
       this.run.turns.replay(this, this.recorded);
@@ -157,7 +161,7 @@ export abstract class Operation {
   }
 
   protected takeGivenName(given: string): void {
-    this.given = given;
+    this.given = this.subject = given;
     this.takeName(this.scope.prefix + given);
   }
 
@@ -214,6 +218,9 @@ export abstract class Effect extends Operation {
     const isLate = recorded === undefined ? run.hasUndos : recorded.reversal === Reversal.NONE;
     if (isLate && !this.followsUndo && this.reversal === Reversal.UNSPECIFIED)
       this.reversal = Reversal.NONE;
+    // Only "none" withdraws the undo of an effect that has happened.
+    if (this.reversal === Reversal.UNSPECIFIED && recorded?.status === CallStatus.COMPLETED)
+      this.reversal = recorded.reversal;
     run.hasReachedUndo ||= this.reversal === Reversal.UNDO;
     run.hasUndos ||= run.hasReachedUndo;
     run.effects.set(this.id, this);

@@ -105,7 +105,7 @@ export class Rollback {
       : `check it, and run ${resolve} with --done and its --value, or with --not-done`;
     run.stopAt(
       { kind, name },
-      `the rollback needs step "${name}", but the replay has not reached it: restore the code that reaches it, or guard ` +
+      `the rollback needs ${isUndo ? "the undo of " : ""}step "${name}", but the replay has not reached it: restore that code, or guard ` +
         `any added step with ctx.patched, and retry the task. Or ${remedy}`,
     );
   }

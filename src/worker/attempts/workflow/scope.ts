@@ -1,8 +1,8 @@
 // A scope is the handler, one item of `ctx.each`, or one try of a step. It names its calls, and enforces that code which
 // repeats a name or overlaps calls awaits only `ctx`. Only then does every replay make the calls in the same order.
 import { AsyncLocalStorage } from "node:async_hooks";
-import { idOf } from "../../../contract/workflow/journal.js";
-import { CallKind } from "../../../gen/mesh/v1/workflow.js";
+import { idOf, isAddressable } from "../../../contract/workflow/journal.js";
+import { type Call, CallKind, CallStatus } from "../../../gen/mesh/v1/workflow.js";
 import { Names } from "./names.js";
 import type { Operation } from "./operation.js";
 import type { Run } from "./run.js";
@@ -29,6 +29,11 @@ export class Scope {
   unseen: Operation[] = [];
   /** The call after which `ctx.now` is named. */
   latest: Operation | undefined;
+  /** For an item: called before one of its calls starts. */
+  onStart: (() => void) | undefined;
+  /** What the first of its latest inserted calls was, and the same if a sleep has followed them. */
+  #firstInserted: string | undefined;
+  #insertedBeforeSleep: string | undefined;
   /** While calls overlap, an outcome that no record has ordered may have let one branch overtake another. */
   #mayBeReordered = false;
   /** The names under which it has then reached a recorded call. */
@@ -55,6 +60,20 @@ export class Scope {
     if (position !== undefined && !this.run.reached.has(idOf(position.kind, position.name)))
       return true;
     return this.parent?.isBeforePosition === true;
+  }
+
+  /** The recorded calls that it has not reached. Sleeps do not count, because code may skip one that is over. */
+  callsAhead(): Call[] {
+    const { ledger, reached } = this.run;
+    const own = ledger.calls.filter(
+      (call) =>
+        call.scope === this.prefix &&
+        call.status !== CallStatus.UNSPECIFIED &&
+        isAddressable(call) &&
+        call.kind !== CallKind.SLEEP &&
+        !reached.has(idOf(call.kind, call.name)),
+    );
+    return [...own, ...(this.parent?.callsAhead() ?? [])];
   }
 
   /** If not, it is busy with work of its own. */
@@ -110,11 +129,32 @@ export class Scope {
       (this.hasOverlapped && "by calls that overlap inside a step") ||
       (isSuspect && "by branches that a retry or a deploy may have reordered");
     if (problem === false) return;
+    const remedy = kind === CallKind.EACH ? "" : " and process it with ctx.each";
     operation.stop(
       `the name "${given}" is repeated ${problem}, so one call could get another's result: read the list inside a ` +
-        "step and process it with ctx.each, or put the item's ID in the name. Then deploy and retry the task. " +
+        `step${remedy}, or put the item's ID in the name. Then deploy and retry the task. ` +
         "Under a new name, a finished call runs again",
     );
+  }
+
+  /**
+   * Stops a loop that skips its sleep once the clock has passed it. The next iteration takes that sleep's record, so what
+   * follows the sleep comes first before it, and then early.
+   * @param subject the same for the calls that repeat each other
+   */
+  checkSkippedSleep(operation: Operation, subject: string): void {
+    const { kind, label, recorded, resolveCommand } = operation;
+    const isRepeat = subject === this.#insertedBeforeSleep;
+    const isAlone = this.open.size === 1 && this.run.rollback === undefined;
+    const isInserted = recorded?.isInserted ?? this.isBeforePosition;
+    const isOldSleep = isAlone && kind === CallKind.SLEEP && !isInserted;
+    this.#insertedBeforeSleep = isOldSleep ? this.#firstInserted : undefined;
+    this.#firstInserted = isAlone && isInserted ? (this.#firstInserted ?? subject) : undefined;
+    if (isRepeat && recorded === undefined)
+      operation.stop(
+        `${label} follows a sleep that may belong to an earlier iteration: use ctx.sleepUntil or ctx.now instead of the ` +
+          `clock, then deploy and retry the task. To run it now, use ${resolveCommand} --not-done`,
+      );
   }
 
   /** Stops the task if the order of its open calls could differ in a replay. */

@@ -60,7 +60,7 @@ export class Sleep extends TimedWait {
   override start(): void {
     const { recorded, digest, scope } = this;
     const isChanged = recorded?.digest && recorded.digest !== digest && !recorded.isResolved;
-    if (isChanged && scope.hasInserted)
+    if (isChanged && scope.hasInserted && this.#length.delayMs !== 0)
       this.stop(
         `${this.label} was recorded with another duration, and this replay has taken another path to it, so it may ` +
           "belong to another iteration: use ctx.sleepUntil or ctx.now instead of the clock. Then deploy and retry the task",

@@ -6,6 +6,8 @@ import type { Operation, Outcome } from "./operation.js";
 import type { Request } from "./requests.js";
 import type { Run } from "./run.js";
 
+const MAX_NAMED_CALLS = 3;
+
 interface Delivery {
   readonly operation: Operation;
   readonly outcome: Outcome;
@@ -157,6 +159,7 @@ export class Turns {
       if (!run.isActive || operation.isDropped) continue;
       operation.isInserted = operation.recorded?.isInserted ?? operation.scope.isBeforePosition;
       if (run.rollback?.mayStart(operation) === false) continue;
+      if (run.rollback === undefined) operation.scope.onStart?.();
       if (operation.isInserted && operation.recorded === undefined) this.#startInserted(operation);
       else operation.start();
     }
@@ -164,18 +167,21 @@ export class Turns {
 
   /** The task has passed this point without the call, so a deploy has added it, or the replay has diverged. */
   #startInserted(operation: Operation): void {
-    const { run, reversal, label, resolveCommand } = operation;
+    const { run, scope, reversal, label, resolveCommand } = operation;
     if (run.checkLoss()) return;
-    if (reversal !== Reversal.UNDO && reversal !== Reversal.FINAL) {
-      operation.scope.hasInserted = true;
+    const isOrdinary = reversal !== Reversal.UNDO && reversal !== Reversal.FINAL;
+    const ahead = isOrdinary ? [] : scope.callsAhead();
+    if (ahead.length === 0) {
+      scope.hasInserted = true;
       operation.start();
     } else if (run.isRepeatingEffect) this.#unstarted.push(operation);
     else {
-      const position = run.ledger.positions.get(operation.scope.prefix)?.name;
+      const names = ahead.slice(0, MAX_NAMED_CALLS).map(({ name }) => `"${name}"`);
       operation.stop(
-        `${label} has an undo or is final, but this task has already passed it. If it was renamed, restore its old name. ` +
-          `Otherwise guard it with ctx.patched. Then deploy and retry the task. Or run ${resolveCommand} with --not-done ` +
-          `to run it now.${position === undefined ? "" : ` If "${position}" was removed, resolve that with --not-done`}`,
+        `${label} has an undo or is final, but comes before calls that this task has already made: ${names.join(", ")}. If ` +
+          "it is one of them under a new name, restore the old one. If it was added, guard it with ctx.patched. Then deploy " +
+          `and retry the task. To run it now instead, use ${resolveCommand} --not-done. If those calls were removed, ` +
+          "resolve them with --not-done",
       );
     }
   }

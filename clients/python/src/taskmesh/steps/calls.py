@@ -31,19 +31,19 @@ NEEDS_WORKFLOW = "declare the task with @app.workflow"
 #: These calls neither race with others nor show how far their scope has come.
 PASSIVE_KINDS = (pb.CALL_KIND_SUBMIT, pb.CALL_KIND_NOW, pb.CALL_KIND_PATCH, pb.CALL_KIND_TIMER)
 EFFECT_KINDS = (pb.CALL_KIND_STEP, pb.CALL_KIND_INVOKE)
+#: These never mark the position of a scope.
+UNPLACED_KINDS = (
+    pb.CALL_KIND_UNDO,
+    pb.CALL_KIND_PATCH,
+    pb.CALL_KIND_NOW,
+    pb.CALL_KIND_TIMER,
+    pb.CALL_KIND_ITEM,
+)
+MAX_NAMED_CALLS = 3
 #: Ends a run of the test harness after a new outcome.
 REPLAY_NOW = Suspension(snooze_ms=0)
 
 TIMED_KINDS = pb.CALL_KIND_SLEEP, pb.CALL_KIND_EVENT, pb.CALL_KIND_TIMER
-
-
-def _is_unfinished_in_item(record: pb.Call) -> bool:
-    """An undone step has no effect left, and a wait that was passed has lost a race."""
-    if not record.scope or has_outcome(record) or record.is_resolved:
-        return False
-    if record.kind in EFFECT_KINDS:
-        return record.status == pb.CALL_STATUS_OPEN or record.key_name == record.name
-    return record.is_position and record.kind != pb.CALL_KIND_EACH
 
 
 class Replay:
@@ -70,8 +70,12 @@ class Replay:
         self.positions = {one.scope: one for one in journal.calls.values() if one.is_position}
         self.has_undos = any(one.reversal == pb.REVERSAL_UNDO for one in journal.calls.values())
         self.has_reached_undo = False
-        #: The calls of list items that earlier runs have left unfinished.
-        self.unfinished = [one for one in journal.calls.values() if _is_unfinished_in_item(one)]
+        #: The list items that earlier runs have left unfinished.
+        self.unfinished = [
+            one
+            for one in journal.calls.values()
+            if one.kind == pb.CALL_KIND_ITEM and one.status == pb.CALL_STATUS_OPEN
+        ]
         self.turn = self.new_outcomes = 0
         #: Lets the scheduler look at the calls again.
         self.on_change: Callable[[], object] = bool
@@ -92,13 +96,43 @@ class Replay:
         return scope
 
     def is_before_position(self, scope: Scope) -> bool:
-        return self.unreached_position(scope) is not None
-
-    def unreached_position(self, scope: Scope) -> pb.Call | None:
         positions = (self.positions.get(one.prefix) for one in scope.lineage())
-        return next(
-            (one for one in positions if one and (one.kind, one.name) not in self.reached), None
-        )
+        return any(one and (one.kind, one.name) not in self.reached for one in positions)
+
+    def calls_ahead(self, scope: Scope) -> list[str]:
+        """The recorded calls that it has not reached. Code may skip a sleep that is over."""
+        prefixes = {one.prefix for one in scope.lineage()}
+        return [
+            call.name
+            for id, call in self.journal.calls.items()
+            if call.status and call.scope in prefixes and id not in self.reached
+            if call.kind not in (*UNPLACED_KINDS, pb.CALL_KIND_SLEEP)
+        ]
+
+    def check_skipped_sleep(self, scope: Scope, subject: str, at: pb.Fact) -> None:
+        """Stops a loop that skips its sleep once the clock has passed it.
+
+        The next iteration takes that sleep's record, so what follows the sleep comes first before
+        it, and then early.
+
+        :param subject: the same for the calls that repeat each other
+        """
+        record = self.journal.calls.get((at.kind, at.name))
+        is_repeat = (at.kind, subject) == scope.inserted_before_sleep
+        others = (one for one in scope.open_calls if one.kind not in PASSIVE_KINDS)
+        is_alone = not (self.journal.is_rolling_back or any(others))
+        is_inserted = record.is_inserted if record else self.is_before_position(scope)
+        is_old_sleep = is_alone and at.kind == pb.CALL_KIND_SLEEP and not is_inserted
+        scope.inserted_before_sleep = scope.first_inserted if is_old_sleep else None
+        first = scope.first_inserted or (at.kind, subject)
+        scope.first_inserted = first if is_alone and is_inserted else None
+        if is_repeat and record is None:
+            self.journal.stop(
+                f"{quoted(at.name)} follows a sleep that may belong to an earlier iteration: use "
+                "ctx.sleep_until or ctx.now() instead of the clock, then deploy and retry the task. "
+                f"To run it now, use {resolve_command(self.run.assigned.task_id, at.name)} --not-done",
+                at,
+            )
 
     def is_rollback_unreached(self) -> bool:
         plan = self.journal.state.rollback
@@ -110,7 +144,8 @@ class Replay:
         """Stops the task at a recorded call that this run has not made."""
         resolve = resolve_command(self.run.assigned.task_id, record.name)
         fact = pb.Fact(kind=record.kind, name=record.name, scope=record.scope)
-        self.journal.stop(f"step {quoted(record.name)} {problem} {resolve} {verdict}", fact)
+        noun = "item" if record.kind == pb.CALL_KIND_ITEM else "step"
+        self.journal.stop(f"{noun} {quoted(record.name)} {problem} {resolve} {verdict}", fact)
 
     def check_completion(self) -> None:
         """The handler has returned. A step that a deploy has renamed may have lost its undo too."""
@@ -221,9 +256,14 @@ class Call:
         if (earlier and not is_next_try) or (is_exact and record.scope != scope.prefix):
             self.journal.stop(f"two scopes have a call named {quoted(self.name)}: rename one")
 
-    def check_order(self, is_repeat: bool) -> None:
-        """Rule 3: a replay must give each name to the same call, and each race the same winner."""
+    def check_order(self, subject: str, is_repeat: bool) -> None:
+        """Rule 3: a replay must give each name to the same call, and each race the same winner.
+
+        :param subject: the name that the handler has given it, or the type of its child
+        """
         scope = self.scope
+        if not scope.is_nested:
+            self.replay.check_skipped_sleep(scope, subject, self.fact())
         scope.latest = self.name
         others = (one for one in scope.open_calls if one.kind not in PASSIVE_KINDS and one.is_live)
         other = next(others, None)
@@ -238,7 +278,9 @@ class Call:
             )
         else:
             return
-        remedy = "move that work into a step, or use ctx.each for a list"
+        remedy = "move that work into a step"
+        if self.kind != pb.CALL_KIND_EACH:
+            remedy += ", or use ctx.each for a list"
         if self.run.home_loop and not self.run.loop:
             remedy = NEEDS_WORKFLOW
         self.journal.stop(
@@ -250,6 +292,8 @@ class Call:
     def declare(self, reversal: pb.Reversal) -> None:
         """Rule 5. Outside a test, a step that declares nothing only stops a rollback."""
         replay, recorded = self.replay, self.record.reversal
+        if not reversal and self.record.status == pb.CALL_STATUS_COMPLETED:
+            reversal = recorded  # Only "none" withdraws the undo of an effect that has happened.
         if self.scope.is_nested:
             if reversal in (pb.REVERSAL_UNDO, pb.REVERSAL_FINAL):
                 raise NonRetryableError(
@@ -274,7 +318,7 @@ class Call:
         """Rule 8: a rollback cannot place an effect that a deploy has put in the task's past."""
         if self.is_listed or self.scope.is_nested:
             return
-        if (position := self.replay.unreached_position(self.scope)) is None:
+        if not self.replay.is_before_position(self.scope):
             return
         self.record.is_inserted = self.scope.has_inserted = True
         if self.run.is_strict:
@@ -282,13 +326,15 @@ class Call:
                 f"a replay has taken another path, and made the new call {quoted(self.name)}: read "
                 "the clock with ctx.now(), and move I/O and random values into steps"
             )
-        if self.reversal in (pb.REVERSAL_UNDO, pb.REVERSAL_FINAL):
+        is_declared = self.reversal in (pb.REVERSAL_UNDO, pb.REVERSAL_FINAL)
+        if is_declared and (ahead := self.replay.calls_ahead(self.scope)):
             self.stop(
-                f"step {quoted(self.name)} is new, and has an undo or is final, but the task has "
-                "already passed it. If it was renamed, restore its old name, and otherwise guard it "
-                "with ctx.patched. Then deploy and retry the task. To run it now instead, use "
-                f"{self.resolve_command()} --not-done. "
-                f"If {quoted(position.name)} was removed, resolve that with --not-done"
+                f"step {quoted(self.name)} has an undo or is final, but comes before calls that this "
+                f"task has already made: {', '.join(map(quoted, ahead[:MAX_NAMED_CALLS]))}. If it is "
+                "one of them under a new name, restore the old one. If it was added, guard it with "
+                "ctx.patched. Then deploy and retry the task. To run it now instead, use "
+                f"{self.resolve_command()} --not-done. If those calls were removed, resolve them "
+                "with --not-done"
             )
 
     # Its life. Hold the run's lock, except for the coroutines.
@@ -346,6 +392,7 @@ class Call:
         self.replay.busy.add(self)
         if self.kind not in PASSIVE_KINDS:
             self.check_position()
+            self.scope.on_start()
         self.start()
 
     def _may_precede_position(self) -> bool:

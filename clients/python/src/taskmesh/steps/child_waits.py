@@ -62,7 +62,7 @@ class Invocation(ChildWait):
         first = replay.reached.get((self.kind, child.call_name))
         super().__init__(replay, scope, name, mode)
         self._family, self._child, self.step, self._type = family, child, step, type
-        self.check_order(is_repeat=False)
+        self.check_order(request.type, is_repeat=False)
         self.declare(pb.REVERSAL_NONE if first else reversal_of(step))
         if first:
             request.id = first.record.child_id or request.id
@@ -135,7 +135,7 @@ class ChildrenWait(ChildWait):
     def __init__(self, replay: Replay, family: Family, descendants: bool, mode: Mode) -> None:
         scope = outer_scope(replay, "wait for children")
         super().__init__(replay, scope, scope.claim(self.kind, "children")[0], mode)
-        self.check_order(is_repeat=False)
+        self.check_order("children", is_repeat=False)
         self._family, self._descendants = family, descendants
         self._digest = digest(" ".join(sorted(scope.child_ids)))
         if self.record.digest not in ("", self._digest):

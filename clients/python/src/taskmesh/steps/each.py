@@ -8,15 +8,17 @@ import threading
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from contextvars import copy_context
+from functools import partial
 from typing import Any
 from uuid import UUID
 
 from ..errors import NonRetryableError, SoftTimeoutError
 from ..gen import workflow_pb2 as pb
 from .calls import Call, Replay
+from .journal import apply_fact
 from .loop import begin_turn
 from .mode import Mode, block_on
-from .names import quoted, require_name
+from .names import require_name, shortened
 from .rejections import require_read
 from .scheduler import Scheduler
 from .scope import Scope, current_branch, current_scope, setting
@@ -51,9 +53,10 @@ class Each(Call):
         scope = outer_scope(replay, "call each()")
         full_name, is_repeat = scope.claim(self.kind, name)
         super().__init__(replay, scope, full_name, mode)
-        self.check_order(is_repeat)
+        self.check_order(name, is_repeat)
         if not self.is_listed and not self.journal.is_rolling_back:
             self.check_position()
+            scope.on_start()
             self.write(pb.FACT_TYPE_STARTED)
         self._scheduler = scheduler
         self._results: dict[int, Any] = {}
@@ -91,20 +94,35 @@ class Each(Call):
 
     def _check_missing(self, items: dict[str, Any]) -> None:
         """The rest of an item's work would be lost."""
-        prefix, keys = f"{self.name}/", set(map(_encoded, items))
-        for record in self.replay.unfinished if not self.journal.is_rolling_back else ():
-            key = record.scope.removeprefix(prefix).partition("/")[0]
-            if record.scope.startswith(prefix) and key not in keys:
-                problem = (
-                    f"is unfinished, but its item has left the list of {quoted(self.name)}: read the "
-                    "list inside a step. To continue this task, put the item back and retry, or "
-                    "finish it yourself and run"
-                )
-                self.replay.stop_at(record, problem, "--done")
+        unfinished = [one for one in self.replay.unfinished if one.scope == f"{self.name}/"]
+        if not unfinished or self.journal.is_rolling_back:
+            return
+        names = {shortened(f"{self.name}/{_encoded(key)}") for key in items}
+        for record in (one for one in unfinished if one.name not in names):
+            problem = (
+                "is unfinished, but has left the list: read the list inside a step. To continue "
+                "this task, put the item back and retry, or finish it yourself and run"
+            )
+            self.replay.stop_at(record, problem, "--done")
+
+    def _mark_item(self, scope: Scope, is_open: bool) -> None:
+        name = shortened(scope.prefix[:-1])
+        with self.run.lock:
+            record = self.journal.calls.get((pb.CALL_KIND_ITEM, name)) or pb.Call(
+                kind=pb.CALL_KIND_ITEM, name=name, scope=f"{self.name}/"
+            )
+            is_recording = not (self.run.is_closed or self.journal.is_rolling_back)
+            if is_recording and is_open != (record.status == pb.CALL_STATUS_OPEN):
+                type = pb.FACT_TYPE_STARTED if is_open else pb.FACT_TYPE_COMPLETED
+                fact = pb.Fact(type=type, kind=record.kind, name=name, scope=record.scope)
+                apply_fact(record, fact, "")
+                self.journal.calls[record.kind, name] = record
+                self.journal.append(fact)
 
     def _take(self) -> tuple[int, Any, Scope] | None:
         for index, (key, item) in self._items:
             scope = Scope(self.run, f"{self.name}/{_encoded(key)}/", self.scope)
+            scope.on_start = partial(self._mark_item, scope, is_open=True)
             self._scheduler.follow(scope)
             return index, item, scope
         return None
@@ -143,6 +161,7 @@ class Each(Call):
                 result.close()
                 raise NonRetryableError(f"the function of {self.name!r} is async; use `aeach`")
             require_read(scope)
+            self._mark_item(scope, is_open=False)
             return result
 
 

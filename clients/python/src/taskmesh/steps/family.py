@@ -125,7 +125,15 @@ class Family:
         """Calls `send` in the connection's background loop, once the children may be submitted."""
 
         async def work(is_next: bool) -> Any:
-            return await self._admit(children, is_next) or (send and await send())
+            postponed = await self._admit(children, is_next)
+            if postponed or send is None:
+                return postponed
+            with self._run.lock:
+                for child in (one for one in children if not (one.known or one.scope.is_nested)):
+                    at = pb.Fact(kind=pb.CALL_KIND_SUBMIT, name=child.request.type)
+                    child.scope.has_inserted |= self._replay.is_before_position(child.scope)
+                    self._replay.check_skipped_sleep(child.scope, at.name, at)
+            return await send()
 
         return await Request.send(self._replay, work, mode, connection.background.loop)
 

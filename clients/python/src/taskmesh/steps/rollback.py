@@ -103,9 +103,9 @@ def _reached(
     remedy = f"check it, and run {resolve} with --done and its --value, or with --not-done"
     if kind == pb.CALL_KIND_UNDO:
         remedy = f"make sure that its effect is reversed, and run {resolve} --done"
+    subject = f"{'the undo of ' if kind == pb.CALL_KIND_UNDO else ''}step {quoted(name.name)}"
     replay.journal.stop(
-        f"the rollback needs step {quoted(name.name)}, but the replay has not reached it: restore "
-        "the code that reaches it, or guard any added step with ctx.patched, and retry the task. Or "
-        f"{remedy}",
+        f"the rollback needs {subject}, but the replay has not reached it: restore that code, or "
+        f"guard any added step with ctx.patched, and retry the task. Or {remedy}",
         pb.Fact(kind=kind, name=name.name, scope=replay.journal.calls[name.kind, name.name].scope),
     )

@@ -72,7 +72,7 @@ class StepCall(Call):
             scope = replay.enter()
             name, is_repeat = scope.claim(cls.kind, step.name)
             call = cls(replay, scope, name, mode, step, function)
-            call.check_order(is_repeat)
+            call.check_order(step.name, is_repeat)
             call.declare(reversal_of(step))
             call._check_arguments(arguments, is_repeat)
         if (await call.outcome()).status == pb.CALL_STATUS_FAILED:

@@ -29,8 +29,8 @@ def outer_scope(replay: Replay, action: str, is_effect: bool = True) -> Scope:
 
 
 class Wait(Call):
-    def check_order(self, is_repeat: bool) -> None:
-        super().check_order(is_repeat)
+    def check_order(self, subject: str, is_repeat: bool) -> None:
+        super().check_order(subject, is_repeat)
         if not self.can_suspend:
             remedy = "wait in the handler's own thread, and in `async def` with the prefix `a`"
             if self.mode is Mode.ASYNC and self.run.home_loop and not self.run.loop:
@@ -50,7 +50,7 @@ class TimedWait(Wait):
         scope = outer_scope(replay, "wait")
         full_name, is_repeat = scope.claim(self.kind, name)
         super().__init__(replay, scope, full_name, mode)
-        self.check_order(is_repeat)
+        self.check_order(name, is_repeat)
         self._delay_ms, self._at_ms = delay_ms, at_ms
         self.digest = str(delay_ms) if at_ms is None else f"until {at_ms}"
 
@@ -73,7 +73,7 @@ class Sleep(TimedWait):
         """A sleep of `due - now` is skipped once it is over, which shifts the names of a loop."""
         record = self.record
         is_shifted = record.status == pb.CALL_STATUS_OPEN and self.scope.has_inserted
-        is_shifted &= not self.journal.is_rolling_back
+        is_shifted &= self._delay_ms != 0 and not self.journal.is_rolling_back
         is_changed = record.digest not in ("", self.digest) and not record.is_resolved
         if is_changed and (is_shifted or self.run.is_strict):
             self.stop(

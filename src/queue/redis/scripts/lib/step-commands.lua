@@ -25,7 +25,7 @@ local LIMITS = USAGE {
 
 local function store_record(entry, id, record)
   local limits = LIMITS
-  if entry[ENTRY.VERSION] < RULE.LARGE_STEPS then
+  if entry[ENTRY.VERSION] < RULE.MANY_RECORDS then
     --- @include "old-step-limits.lua"
     limits = old_step_limits(entry)
   end

@@ -229,6 +229,13 @@ export const DEPLOYS: Cases = {
     log: ["insure", "a", "undo insure"],
     outcome: CANCELLED,
   },
+  "a rollback stops if a deploy has dropped an undo": {
+    main: [undoable("charge"), event("go")],
+    deploys: [{ main: [step("charge"), event("go")] }, { main: [harmless("charge"), event("go")] }],
+    script: [waiting("go"), DEPLOY, CANCEL, ends(stopped(/undo of step "charge"/)), DEPLOY, RETRY],
+    log: ["charge", "(stopped)"],
+    outcome: CANCELLED,
+  },
   "a rollback stops if a step with an undo was removed": {
     main: [undoable("charge"), INSURE, event("go")],
     deploys: [{ main: [undoable("charge"), event("go")] }],

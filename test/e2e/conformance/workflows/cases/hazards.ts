@@ -21,6 +21,7 @@ import {
   requested,
   RETRY,
   RETRY_FAILED,
+  send,
   stopped,
   thrice,
   waiting,
@@ -33,6 +34,7 @@ import {
   die,
   each,
   event,
+  FAIL_ONCE,
   failOnceAt,
   final,
   harmless,
@@ -45,14 +47,20 @@ import {
   read,
   RETHROW,
   set,
+  sleep,
   step,
   SUSPENDING_MS,
   undoable,
+  value,
+  when,
 } from "../program.js";
 
 const ROWS = { rows: ["a", "b", "c", "d"] };
 const SEND = step("send", { does: "send {item}" });
 const UNSENT = read("rows", "send");
+const NOTE = step("note", { does: "note {item}" });
+const SEND_AND_NOTE = [SEND, NOTE];
+const A_HAS_LEFT = stopped(/"rows\/a" is unfinished.*left the list.*resolve \w+ 'rows\/a' --done/s);
 const ALL_SENT = ["send a", "send b", "send c", "send d"];
 
 const delivery = (ship: Program): Program => [undoable("charge"), ship, event("delivery")];
@@ -100,6 +108,18 @@ const ON_TIME = {
   log: ["remind 5000", "remind 7000"],
   notBeforeMs: { "remind 5000": 5_000, "remind 7000": 7_000 },
 };
+
+/** The deploy stands in for a clock: the replay skips the first sleep, and the second has the same duration. */
+function skippedSleep(reminder: Program, expected: Pick<Case, "log" | "mails">): Case {
+  const wait = sleep("until", 5_000);
+  return {
+    main: loop(list("a", "b"), [wait, reminder]),
+    deploys: [{ main: loop(list("a", "b"), [when(value("{item}"), "b", wait), reminder]) }],
+    script: [waiting("until"), DEPLOY],
+    outcome: stopped(/sleepUntil|sleep_until/),
+    ...expected,
+  };
+}
 
 const LOOK_UP_AND_SEND = [step("lookup", { does: "lookup {item}" }), SEND];
 const SKIPS_B = ["lookup a", "send a", "lookup b (declined)", "lookup c", "send c"];
@@ -189,16 +209,37 @@ export const HAZARDS: Cases = {
     log: ["send a", "send b", "send c (stalled)", "send c", "send d"],
   },
   "an unfinished item that has left its list stops each": {
-    main: each("rows", UNSENT, [SEND, step("note", { does: "note {item}" })]),
+    main: each("rows", UNSENT, SEND_AND_NOTE),
     world: { rows: ["a"] },
     faults: { "note a": ["decline"] },
-    script: [
-      ends(dead(/declined/)),
-      RETRY,
-      ends(stopped(/rows\/a\/note.*left the list/s)),
-      done(null),
-    ],
+    script: [ends(dead(/declined/)), RETRY, ends(stopped(/"rows\/a".*left the list/s)), done()],
     log: ["send a", "note a (declined)", "(dead)", "(stopped)"],
+  },
+  "an item that is killed as it leaves its list stops each": {
+    main: each("rows", UNSENT, SEND_AND_NOTE),
+    world: { rows: ["a", "b"] },
+    faults: { "send a": ["hold"] },
+    script: [requested("send a"), kill(), ends(A_HAS_LEFT), RETRY, ends(A_HAS_LEFT), done()],
+    log: ["send a", "(stopped)", "(stopped)", "send b", "note b"],
+  },
+  "so does one that fails between its steps": {
+    main: each("rows", UNSENT, [SEND, failOnceAt("a"), NOTE]),
+    world: { rows: ["a", "b"] },
+    log: ["send a", "send b", "note b"],
+    outcome: A_HAS_LEFT,
+  },
+  "and one whose failure a suspension would hide": {
+    main: each("rows", UNSENT, SEND_AND_NOTE),
+    world: { rows: ["a", "b"] },
+    task: { backoffMs: SUSPENDING_MS },
+    faults: { "note a": ["decline"], "send b": ["refuse"] },
+    log: ["send a", "note a (declined)", "send b (refused)"],
+    outcome: A_HAS_LEFT,
+  },
+  "finished items can leave the list": {
+    main: [each("rows", UNSENT, SEND_AND_NOTE, 2), FAIL_ONCE],
+    world: { rows: ["a", "b"] },
+    log: [["send a", "note a", "send b", "note b"]],
   },
   "distinct names send every unsent row despite a failure": {
     main: loop(UNSENT, [step("send {item}"), failOnceAt("b")]),
@@ -271,6 +312,25 @@ export const HAZARDS: Cases = {
     log: ["remind 5000"],
     notBeforeMs: { "remind 5000": 5_000 },
     outcome: stopped(/sleepUntil|sleep_until/),
+  },
+  "so does a loop of equal sleeps": skippedSleep(step("remind"), { log: ["remind"] }),
+  "and one that submits its reminders": skippedSleep(mail("{item}"), {
+    log: [],
+    mails: ["mail a"],
+  }),
+  "and one that invokes them": skippedSleep(invoke("mail", { item: "{item}" }), {
+    log: [],
+    mails: ["mail a"],
+  }),
+  "a single sleep for the time left can precede steps with undos": {
+    main: [
+      set("start", NOW),
+      { op: "sleepIfAhead", clock: CLOCK, ...DUE, offsetMs: 3_000 },
+      delivery(final("ship")),
+    ],
+    script: [waiting("delivery"), send("delivery")],
+    log: ["charge", "ship"],
+    notBeforeMs: { charge: 3_000 },
   },
   "a sleep for the time left by ctx.now reminds on time": {
     main: reminders({ op: "sleepIfAhead", clock: NOW, ...DUE }),
