@@ -57,6 +57,12 @@ export class Ledger {
     return this.#calls.get(idOf(kind, name));
   }
 
+  /** Whether a call was recorded, and before the other one if that was too. */
+  precedes(id: string, otherId: string): boolean {
+    for (const one of this.#calls.keys()) if (one === id || one === otherId) return one === id;
+    return false;
+  }
+
   nextEvent(name: string): ReceivedEvent | undefined {
     return this.#events.get(name)?.[0];
   }

@@ -31,8 +31,8 @@ export class Scope {
   latest: Operation | undefined;
   /** For an item: called before one of its calls starts. */
   onStart: (() => void) | undefined;
-  /** What the first of its latest inserted calls was, and the same if a sleep has followed them. */
-  #firstInserted: string | undefined;
+  /** The first of its latest inserted calls, and that call's subject if an older sleep has followed them. */
+  #firstInserted: { readonly subject: string; readonly id: string } | undefined;
   #insertedBeforeSleep: string | undefined;
   /** While calls overlap, an outcome that no record has ordered may have let one branch overtake another. */
   #mayBeReordered = false;
@@ -143,13 +143,14 @@ export class Scope {
    * @param subject the same for the calls that repeat each other
    */
   checkSkippedSleep(operation: Operation, subject: string): void {
-    const { kind, label, recorded, resolveCommand } = operation;
+    const { kind, id, label, recorded, resolveCommand } = operation;
     const isRepeat = subject === this.#insertedBeforeSleep;
     const isAlone = this.open.size === 1 && this.run.rollback === undefined;
     const isInserted = recorded?.isInserted ?? this.isBeforePosition;
-    const isOldSleep = isAlone && kind === CallKind.SLEEP && !isInserted;
-    this.#insertedBeforeSleep = isOldSleep ? this.#firstInserted : undefined;
-    this.#firstInserted = isAlone && isInserted ? (this.#firstInserted ?? subject) : undefined;
+    const first = isAlone ? this.#firstInserted : undefined;
+    const isOlderSleep = first && kind === CallKind.SLEEP && this.run.ledger.precedes(id, first.id);
+    this.#insertedBeforeSleep = isOlderSleep ? first.subject : undefined;
+    this.#firstInserted = isAlone && isInserted ? (first ?? { subject, id }) : undefined;
     if (isRepeat && recorded === undefined)
       operation.stop(
         `${label} follows a sleep that may belong to an earlier iteration: use ctx.sleepUntil or ctx.now instead of the ` +

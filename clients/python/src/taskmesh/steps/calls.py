@@ -122,9 +122,12 @@ class Replay:
         others = (one for one in scope.open_calls if one.kind not in PASSIVE_KINDS)
         is_alone = not (self.journal.is_rolling_back or any(others))
         is_inserted = record.is_inserted if record else self.is_before_position(scope)
-        is_old_sleep = is_alone and at.kind == pb.CALL_KIND_SLEEP and not is_inserted
-        scope.inserted_before_sleep = scope.first_inserted if is_old_sleep else None
-        first = scope.first_inserted or (at.kind, subject)
+        first, scope.inserted_before_sleep = scope.first_inserted if is_alone else None, None
+        if first and record and at.kind == pb.CALL_KIND_SLEEP:
+            both = (at.kind, at.name), (first[0], first[2])
+            is_older = next(id for id in self.journal.calls if id in both) == both[0]
+            scope.inserted_before_sleep = first[:2] if is_older else None
+        first = first or (at.kind, subject, at.name)
         scope.first_inserted = first if is_alone and is_inserted else None
         if is_repeat and record is None:
             self.journal.stop(

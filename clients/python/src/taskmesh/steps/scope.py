@@ -39,8 +39,9 @@ class Scope:
         #: Whether a timer that the engine cannot see may have cancelled one of its steps.
         self.has_unrecorded_race = False
         self.has_inserted = self.has_timeout = self.is_aborted = False
-        #: What the first of its latest inserted calls was, and the same if a sleep has followed them.
-        self.first_inserted: tuple[int, str] | None = None
+        #: The kind, subject and name of the first of its latest inserted calls.
+        self.first_inserted: tuple[int, str, str] | None = None
+        #: That kind and subject, if an older sleep has followed those calls.
         self.inserted_before_sleep: tuple[int, str] | None = None
         #: For an item: called before one of its calls starts.
         self.on_start: Callable[[], object] = bool

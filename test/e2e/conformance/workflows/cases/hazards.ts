@@ -313,8 +313,15 @@ export const HAZARDS: Cases = {
     notBeforeMs: { "remind 5000": 5_000 },
     outcome: stopped(/sleepUntil|sleep_until/),
   },
-  "so does a loop of equal sleeps": skippedSleep(step("remind"), { log: ["remind"] }),
-  "and one that submits its reminders": skippedSleep(mail("{item}"), {
+  "it continues once a deploy uses sleepUntil": {
+    main: reminders({ op: "sleepIfAhead", clock: CLOCK, ...DUE }, 20_000),
+    deploys: [{ main: reminders({ op: "sleepUntil", ...DUE }, 20_000) }],
+    script: [ends(stopped(/sleepUntil|sleep_until/)), DEPLOY, RETRY],
+    log: ["remind 5000", "(stopped)", "remind 20000"],
+    notBeforeMs: { "remind 20000": 20_000 },
+  },
+  "a loop of equal sleeps stops too": skippedSleep(step("remind"), { log: ["remind"] }),
+  "so does one that submits its reminders": skippedSleep(mail("{item}"), {
     log: [],
     mails: ["mail a"],
   }),
