@@ -92,7 +92,7 @@ describe.skipIf(chromiumPath === undefined)(
       await window.page.getByRole("button", { name: "Log in" }).click();
 
       await window.page.getByText("1 failed try").waitFor();
-      expect(await window.page.getByRole("button", { name: "Retry" }).count()).toBe(0);
+      expect(await window.page.getByRole("button", { name: /^Retry/ }).count()).toBe(0);
       await window.close();
     });
 

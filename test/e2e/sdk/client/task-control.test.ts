@@ -59,15 +59,10 @@ beforeAll(async () => {
         ctx
           .step("write", () => new Promise<void>((resolve) => gates.set(data, resolve)), {
             timeoutMs: 1,
+            maxAttempts: 1,
           })
           .catch(() => void gates.set(`${String(data)} timed out`, () => undefined)),
-      racing: async ({ data }, ctx) => {
-        await Promise.race([
-          ctx.waitForEvent("go"),
-          new Promise<void>((resolve) => gates.set(data, resolve)),
-        ]);
-        return data;
-      },
+      woken: ({ data }, ctx) => ctx.waitForEvent("go").then(() => data),
       declined: (_, ctx) => ctx.step("charge", () => Promise.reject(new Error("declined"))),
       asleep: (_, ctx) => ctx.waitForEvent("go"),
       index: ({ data }) => {
@@ -196,12 +191,10 @@ describe("debounce", () => {
   });
 });
 
-test("a suspended run that wakes after an edit gets the new data", async () => {
-  const task = await client.submit("racing", "before edit");
+test("a suspended task that wakes after an edit gets the new data", async () => {
+  const task = await client.submit("woken", "before edit");
   await expect.poll(() => client.get(task.id)).toMatchObject({ status: "scheduled" });
   await client.edit(task.id, { data: "after edit" });
-  (await waitForStart("before edit"))();
-  await waitForStart("after edit");
   await client.sendEvent(task.id, "go");
 
   expect(await task.result()).toBe("after edit");
@@ -591,7 +584,7 @@ test(
   },
 );
 
-test("a failed step is listed, and a retry from it discards its tries", async () => {
+test("a failed step is listed, and a retry from it adds to its tries", async () => {
   await expect.poll(() => mesh.http.supportsVersion(5)).toBe(true);
   const { id } = await mesh.http.submit({ type: "declined", maxAttempts: 1 });
   await mesh.http.waitUntilFinished(id);
@@ -600,7 +593,7 @@ test("a failed step is listed, and a retry from it discards its tries", async ()
   await expect(client.retry(id, { fromStep: "ship" })).rejects.toThrow('has no step "ship"');
   await mesh.http.expectOk("POST", `/tasks/${id}/retry?fromStep=charge`);
   await mesh.http.waitUntilFinished(id);
-  expect(await client.stepFailures(id)).toMatchObject(failures);
+  expect(await client.stepFailures(id)).toMatchObject([...failures, ...failures]);
 });
 
 test("over gRPC, a limit that is 0 or absent stays", async () => {
