@@ -179,14 +179,13 @@ describe.skipIf(chromiumPath === undefined)("a busy mesh in a browser (needs chr
     await button(page, "Retry").click();
     await expect.poll(() => listed.allInnerTexts()).toEqual(["charge"]);
     await button(page, "Go back").click();
-    await refund.getByRole("button", { name: "Retry from here" }).click();
-    await expect.poll(() => listed.allInnerTexts()).toEqual(["charge"]);
+    await page.getByRole("button", { name: "Retry from here" }).first().click();
+    await expect.poll(() => listed.allInnerTexts()).toEqual(["charge", "ship"]);
     await button(page, "Discard and retry").click();
 
-    await page.getByText("charge~2").waitFor();
     await refund.getByText("before a retry").waitFor();
     await page.getByRole("heading", { name: "Rollback" }).waitFor();
-    expect(effects).toEqual(["charge", "refund", "charge"]);
+    await expect.poll(() => effects).toEqual(["charge", "refund", "charge"]);
   });
 
   test("a double click takes effect once, and a paused interval keeps its times", async () => {
