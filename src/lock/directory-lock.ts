@@ -18,7 +18,7 @@ const CHECK_INTERVAL_MS = 500;
  * Uses open file description locks on Linux and flock on macOS. The package's own loader rejects Alpine, although the
  * binary needs nothing that musl lacks.
  */
-const NATIVE_LOCKS = `fs-native-extensions/prebuilds/${process.platform}-${process.arch}/fs-native-extensions.node`;
+const NATIVE_LOCKS = `./prebuilds/${process.platform}-${process.arch}/fs-native-extensions.node`;
 
 interface NativeLocks {
   /** Throws EAGAIN if the lock is held. A length of 0 covers the whole file. */
@@ -34,7 +34,8 @@ export function lockDirectory(
   file: string,
   lostError: () => Error,
 ): DirectoryLock | { readonly holder: string } {
-  const native = createRequire(import.meta.url)(NATIVE_LOCKS) as NativeLocks;
+  const entry = createRequire(import.meta.url).resolve("fs-native-extensions");
+  const native = createRequire(entry)(NATIVE_LOCKS) as NativeLocks;
   const fd = openSync(file, "a+");
   try {
     native.tryLock(fd, 0, 0, true);

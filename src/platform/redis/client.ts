@@ -95,7 +95,7 @@ function clientFromUrl(text: string, options: ClientOptions): Redis {
     ...{ username, password, lazyConnect: true },
     ...(tls === undefined ? {} : { tls }),
   });
-  if (tls !== undefined) identifyServer(redis, tls);
+  if (typeof tls === "object") identifyServer(redis, tls);
   // A failure is also emitted as an "error" event.
   if (options.lazyConnect !== true) redis.connect().catch(() => undefined);
   return redis;
