@@ -5,8 +5,8 @@
 #   docker run --rm taskmesh --help
 
 # Debian, because the kernel lock on the data directory requires glibc. For a reproducible build, pin a digest:
-# --build-arg NODE=24-bookworm-slim@sha256:…
-ARG NODE=24-bookworm-slim
+# --build-arg NODE=26-bookworm-slim@sha256:…
+ARG NODE=26-bookworm-slim
 
 FROM node:${NODE} AS build
 WORKDIR /src

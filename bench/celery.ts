@@ -34,7 +34,7 @@ const METHOD = `
   no delay queues.
 
   ${WARM_UP_METHOD} The systems then take turns. The benchmark fails if a backlog takes over two
-  minutes. Requires Python 3.11 with venv and pip. --production also requires Linux, and Debian's
+  minutes. Requires Python 3.15 with venv and pip. --production also requires Linux, and Debian's
   rabbitmq-server or BENCH_RABBITMQ_BIN set to the directory of RabbitMQ's scripts.`;
 
 const command = benchmark("celery", METHOD)

@@ -61,7 +61,7 @@ const METHOD = `
 const command = comparisonBenchmark("failover", METHOD, { rounds: 1 })
   .option(
     "--machines",
-    "instead, inject faults into machines of `taskmesh server` (requires root on Linux, nft, cc and Python 3.11; " +
+    "instead, inject faults into machines of `taskmesh server` (requires root on Linux, nft, cc and Python 3.15; " +
       "a round takes about 30 minutes)",
   )
   .option(

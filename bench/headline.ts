@@ -7,7 +7,7 @@ import { run } from "./measuring/command.js";
 const METHOD = `
   Runs drain, payloads and python, each on new servers, and prints one table. The --help of each
   describes its workload and its peers. A comparison is skipped if it needs PostgreSQL, cc or Python
-  3.11, and that is missing.`;
+  3.15, and that is missing.`;
 
 await run(
   comparisonOf({

@@ -19,7 +19,7 @@ const METHOD = `
   Overloads a mesh and BullMQ on Redis, each with one worker and one load generator. The mesh gets
   its batches over HTTP, and the worker counts the completed tasks. BullMQ keeps 500,000 completed
   jobs. Each load runs once, and the benchmark fails if a measurement cannot finish. Requires Linux,
-  and Python 3.11 for the "python" flood.
+  and Python 3.15 for the "python" flood.
 
   "curve" warms each system up and finds its peak rate. It then offers multiples of that rate, in
   batches of 100 with at most 256 in flight. Load beyond that limit is not sent. --svg draws this

@@ -10,7 +10,7 @@ const METHOD = `
 
   The peer is one Celery prefork worker with 10 processes, hiredis and default settings, except for
   --without-mingle. Redis is its broker and its result backend, and keeps every result. Celery
-  cannot pause a queue, so its backlog is built in another list and renamed. Requires Python 3.11
+  cannot pause a queue, so its backlog is built in another list and renamed. Requires Python 3.15
   with venv and pip.`;
 
 await run(comparisonOf({ name: "python", title: PYTHON.title, method: METHOD, suites: [PYTHON] }));

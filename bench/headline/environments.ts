@@ -38,7 +38,7 @@ export function simulate(hardware: Hardware): NodeJS.ProcessEnv {
  * @throws MissingToolError
  */
 export function installPython(): string {
-  const requirements = "Python 3.11 with venv and pip";
+  const requirements = "Python 3.15 with venv and pip";
   const folder = path.join(CACHE_FOLDER, "venv");
   const python = path.join(folder, "bin/python");
   if (!existsSync(path.join(folder, "bin/pip")))

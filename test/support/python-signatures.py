@@ -105,7 +105,7 @@ class Module:
         body = []
         if isinstance(node, ast.ClassDef):
             bases = ", ".join(ast.unparse(one) for one in [*node.bases, *node.keywords])
-            head = [f"{indent}class {node.name}({bases}):".replace("()", "")]
+            head = [f"{indent}class {generic_name(node)}({bases}):".replace("()", "")]
             body = self.members(node, indent + INDENT)
         else:
             head = function_head(node, indent)
@@ -216,9 +216,14 @@ def name_of(node: ast.stmt) -> str | None:
     return getattr(target_of(node), "id", None)
 
 
+def generic_name(node: Function | ast.ClassDef) -> str:
+    parameters = ", ".join(map(ast.unparse, node.type_params))
+    return f"{node.name}[{parameters}]" if parameters else node.name
+
+
 def function_head(node: Function, indent: str) -> list[str]:
     keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
-    start = f"{indent}{keyword} {node.name}("
+    start = f"{indent}{keyword} {generic_name(node)}("
     end = f") -> {ast.unparse(node.returns)}:" if node.returns else "):"
     parameters = parameters_of(node.args)
     line = start + ", ".join(parameters) + end
@@ -233,12 +238,12 @@ def parameters_of(args: ast.arguments) -> list[str]:
 
     positional = args.posonlyargs + args.args
     defaults = [None] * (len(positional) - len(args.defaults)) + args.defaults
-    parameters = list(map(text, positional, defaults))
+    parameters = list(map(text, positional, defaults, strict=True))
     if args.posonlyargs:
         parameters.insert(len(args.posonlyargs), "/")
     if args.vararg or args.kwonlyargs:
         parameters.append("*" + (ast.unparse(args.vararg) if args.vararg else ""))
-    parameters += map(text, args.kwonlyargs, args.kw_defaults)
+    parameters += map(text, args.kwonlyargs, args.kw_defaults, strict=True)
     if args.kwarg:
         parameters.append("**" + ast.unparse(args.kwarg))
     return parameters

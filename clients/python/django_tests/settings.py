@@ -5,8 +5,6 @@ import os
 import sys
 from pathlib import Path
 
-import django
-
 from taskmesh.django import crontab
 
 SECRET_KEY = "test"
@@ -37,5 +35,4 @@ if "TEST_TELEMETRY" in os.environ:
 
     set_up()
 
-if django.VERSION >= (6,):
-    TASKS = {"default": {"BACKEND": "taskmesh.django.backend.TaskmeshBackend", "QUEUES": []}}
+TASKS = {"default": {"BACKEND": "taskmesh.django.backend.TaskmeshBackend", "QUEUES": []}}

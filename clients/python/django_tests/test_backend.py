@@ -6,12 +6,11 @@ from typing import Any
 
 import pytest
 from billing import tasks
+from django import tasks as django_tasks
 from django.db import transaction
 
 from taskmesh.django import app
 from taskmesh.testing import capture
-
-django_tasks = pytest.importorskip("django.tasks")
 
 
 def finished(result: Any) -> Any:

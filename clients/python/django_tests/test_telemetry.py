@@ -2,7 +2,6 @@
 
 from typing import Any
 
-import django
 import pytest
 from billing import tasks as billing
 from collector import Collector, request
@@ -22,9 +21,8 @@ def test_a_deferred_task_has_the_trace_of_its_call_and_its_own_user(
     ):
         with transaction.atomic(), request() as (_, span_id):
             users = {tasks.fail_for.submit("ada").id: "ada", tasks.fail.delay().id: None}
-            if django.VERSION >= (6,):
-                users[billing.raise_error.enqueue(2).id] = None
-                users[billing.reject.enqueue("{").id] = None
+            users[billing.raise_error.enqueue(2).id] = None
+            users[billing.reject.enqueue("{").id] = None
         for id in users:
             app.handle(id).wait(60)
         worker.process.terminate()

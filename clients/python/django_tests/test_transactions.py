@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Any
 
-import django
 import pytest
 from asgiref.sync import async_to_sync
 from billing import tasks as billing
@@ -221,7 +220,7 @@ def test_an_outage_fails_the_view_and_signals_each_task(outage: Any) -> None:
 
     def view(_: Any) -> None:
         Order.objects.create(note="committed")
-        billing.describe.enqueue(7) if django.VERSION >= (6,) else echo.delay(1)
+        billing.describe.enqueue(7)
         cleanup.submit()
 
     submission_failed.connect(record)
@@ -308,11 +307,10 @@ def test_the_outbox_receives_tasks_if_configured(
         resent.revoke()
         transaction.set_rollback(True)
     assert resent.id in outbox_ids()
-    if django.VERSION >= (6,):
-        with transaction.atomic():
-            enqueued = billing.describe.enqueue(7)
-        enqueued.refresh()
-        assert (enqueued.status, billing.describe.get_result(enqueued.id).args) == ("READY", [7])
+    with transaction.atomic():
+        enqueued = billing.describe.enqueue(7)
+    enqueued.refresh()
+    assert (enqueued.status, billing.describe.get_result(enqueued.id).args) == ("READY", [7])
     relay = [*command, "relay", "--nodes", settings.TASKMESH["NODES"][0]]
     with start_worker(), subprocess.Popen(relay, env=variables) as process:
         try:

@@ -13,13 +13,12 @@ import time
 import urllib.request
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import pytest
 
 pytest_plugins = ["taskmesh.testing"]
 
-T = TypeVar("T")
 
 GATEWAY = os.environ.get("TASKMESH_URL", "http://localhost:5000")
 HERE = Path(__file__).parent
@@ -35,7 +34,7 @@ def http(method: str, path: str, body: object = None) -> Any:
         return json.load(response)
 
 
-def eventually(description: str, probe: Callable[[], T], seconds: float = 60) -> T:
+def eventually[T](description: str, probe: Callable[[], T], seconds: float = 60) -> T:
     """Polls until the probe returns a truthy value, and returns that value."""
     started = time.monotonic()
     while not (response := probe()):

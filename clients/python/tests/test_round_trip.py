@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Literal
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
@@ -22,11 +22,10 @@ from taskmesh.values import Match, MismatchError, restore
 from taskmesh.worker.attempt import UnusableResult, result_of
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
-T = TypeVar("T")
 
 
 @dataclass
-class Box(Generic[T]):
+class Box[T]:
     items: list[T]
 
 
@@ -49,7 +48,7 @@ class Patch(BaseModel):
     id: UUID = Field(default_factory=uuid4)
     name: str | None = None
     active: bool = True
-    patches: list["Patch"] = []
+    patches: list["Patch"] = []  # noqa: UP037
 
 
 class Irregular(BaseModel):

@@ -6,7 +6,7 @@ import subprocess
 import threading
 from contextlib import suppress
 from decimal import Decimal
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Literal, TypeVar
 from unittest.mock import Mock
 
 import pytest
@@ -36,7 +36,7 @@ from taskmesh.steps.step_values import error_json, step_json, step_result, store
 from taskmesh.testing import FakeContext, Snoozed
 from taskmesh.worker.attempt import failure_of
 
-T, Format = TypeVar("T"), TypeVar("Format")
+Format = TypeVar("Format")
 
 
 class Declined(Exception):
@@ -74,7 +74,7 @@ class Event(BaseModel):
     name: str
 
 
-class Parsed(BaseModel, Generic[T]):
+class Parsed[T](BaseModel):
     tier: Literal["default"] = "default"
     parsed: T | None = None
 

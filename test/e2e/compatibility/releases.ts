@@ -31,7 +31,7 @@ export const BUILD_TIMEOUT_MS = 600_000;
 const CACHE_FOLDER = path.join(homedir(), ".cache/taskmesh-test-releases");
 
 /** The build requirements of every released Python SDK. */
-const PYTHON_BUILD_PACKAGES = ["hatchling>=1.27", "grpcio-tools==1.76.0"];
+const PYTHON_BUILD_PACKAGES = ["hatchling>=1.27", "grpcio-tools==1.86.1"];
 
 const run = (cwd: string, program: string, ...args: string[]) =>
   promisify(execFile)(program, args, { cwd, env: plainEnvironment(REGISTRY_CERTIFICATES) });

@@ -11,9 +11,9 @@ import { runProgram } from "../../support/run-program.js";
 const TIMEOUT_MS = 600_000;
 
 beforeEach(async (context) => {
-  const check = "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 11))";
+  const check = "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 15))";
   const { ok } = await runProgram("python3", ["-c", check]);
-  if (!ok) context.skip("Python 3.11 with venv is missing");
+  if (!ok) context.skip("Python 3.15 with venv is missing");
 });
 
 const read = (file: string) => readFileSync(path.join(packageRoot, file), "utf8");

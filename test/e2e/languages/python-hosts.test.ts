@@ -11,8 +11,6 @@ import { ShellCommand } from "../docs/shell-command.js";
 import { FIXTURE_TESTS, HOST_TESTS, PythonPackage, RUN_TIMEOUT_MS } from "./python-package.js";
 
 const python = new PythonPackage();
-/** `.ci/run` installs it. */
-const django6Python = process.env["TASKMESH_TEST_DJANGO6_PYTHON"];
 
 test(
   "works in web servers and with a process pool",
@@ -39,17 +37,10 @@ test("reports errors to Sentry 2", { timeout: RUN_TIMEOUT_MS }, async (context) 
   await python.testWithOverlay("requirements-sentry2.txt", args);
 });
 
-test.concurrent("works in Django 5.2", { timeout: RUN_TIMEOUT_MS }, async (context) => {
+test("works in Django", { timeout: RUN_TIMEOUT_MS }, async (context) => {
   python.skipIfMissing(context);
   if (!hasPostgres()) context.skip("PostgreSQL is missing");
   await python.testDjango(await postgresUrl(context));
-});
-
-test.concurrent("works in Django 6", { timeout: RUN_TIMEOUT_MS }, async (context) => {
-  python.skipIfMissing(context);
-  if (!hasPostgres()) context.skip("PostgreSQL is missing");
-  if (django6Python === undefined) context.skip("TASKMESH_TEST_DJANGO6_PYTHON is missing");
-  await python.testDjango(await postgresUrl(context), django6Python);
 });
 
 test("the Django recipe prints the page's output", { timeout: RUN_TIMEOUT_MS }, async (context) => {

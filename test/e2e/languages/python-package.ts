@@ -59,23 +59,6 @@ export class PythonPackage {
     await this.run([...PYTEST, ...args], [await this.overlay(requirements)]);
   }
 
-  /** Runs pytest with another interpreter, in an environment that has only the package. */
-  async testWithInterpreter(interpreter: string, args: readonly string[]): Promise<void> {
-    const environment = path.join(ROOT, "other-venv");
-    const python = path.join(environment, "bin/python");
-    await expectSuccess(interpreter, "-m", "venv", "--clear", "--without-pip", environment);
-    await expectSuccess(
-      "env",
-      `PIP_PYTHON=${python}`,
-      interpreter,
-      "-m",
-      ...INSTALL,
-      "pytest",
-      ...wheels(),
-    );
-    await expectSuccess("env", "-C", FOLDER, python, "-m", ...PYTEST, ...args);
-  }
-
   /** Installs a requirements file separately, and returns the variable that selects its versions. */
   async overlay(requirements: string): Promise<string> {
     const target = path.join(ROOT, "overlays", requirements);
@@ -102,21 +85,12 @@ export class PythonPackage {
     );
   }
 
-  /**
-   * Runs the tests of `taskmesh.django`.
-   * @param python another interpreter, which has django_tests/requirements.txt installed
-   */
-  async testDjango(postgresUrl: string, python?: string): Promise<void> {
+  /** Runs the tests of `taskmesh.django`. */
+  async testDjango(postgresUrl: string): Promise<void> {
     const { hostname, port, username } = new URL(postgresUrl);
     const variables = [`PGHOST=${hostname}`, `PGPORT=${port}`, `PGUSER=${username}`];
-    if (python !== undefined) {
-      const target = path.join(ROOT, "package");
-      rmSync(target, { recursive: true, force: true });
-      await this.run([...INSTALL, "--no-deps", "--target", target, ...wheels()]);
-      variables.push(`PYTHONPATH=${target}`);
-    }
     const folder = path.join(FOLDER, "django_tests");
-    await expectSuccess("env", "-C", folder, ...variables, python ?? PYTHON, "-m", ...PYTEST);
+    await expectSuccess("env", "-C", folder, ...variables, PYTHON, "-m", ...PYTEST);
   }
 
   async #installOnce(): Promise<void> {
@@ -132,9 +106,9 @@ export class PythonPackage {
   }
 
   async #install(): Promise<void> {
-    const check = "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 11))";
+    const check = "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 15))";
     if (!(await runProgram("python3", ["-c", check])).ok) {
-      this.#missing = "Python 3.11 with venv";
+      this.#missing = "Python 3.15 with venv";
       return;
     }
     for (const source of SOURCES) {

@@ -31,17 +31,6 @@ test("works with its oldest dependencies", { timeout: RUN_TIMEOUT_MS }, async (c
   );
 });
 
-test("replays handlers on the newest Python", { timeout: RUN_TIMEOUT_MS }, async (context) => {
-  python.skipIfMissing(context);
-  const interpreter = process.env["TASKMESH_TEST_NEWEST_PYTHON"] ?? "";
-  context.skip(interpreter === "", "TASKMESH_TEST_NEWEST_PYTHON is missing");
-  const names = ["asyncio", "generated_programs", "workflow_rules"];
-  await python.testWithInterpreter(
-    interpreter,
-    names.map((name) => `tests/test_${name}.py`),
-  );
-});
-
 test("authenticates with a TLS certificate", { timeout: RUN_TIMEOUT_MS }, async (context) => {
   python.skipIfMissing(context);
   const identities = [{ role: "node", id: "n1" }, { role: "gateway" }, { role: "client" }] as const;

@@ -62,8 +62,8 @@ describe("generated files", () => {
   }, 300_000);
 
   test("python-sdk.md is up to date (npm run docs:reference)", async (context) => {
-    const check = "import sys; sys.exit(sys.version_info < (3, 11))";
-    if (spawnSync("python3", ["-c", check]).status !== 0) context.skip("Python 3.11 is missing");
+    const check = "import sys; sys.exit(sys.version_info < (3, 15))";
+    if (spawnSync("python3", ["-c", check]).status !== 0) context.skip("Python 3.15 is missing");
 
     await expect(await pythonSdkPage()).toMatchFileSnapshot(
       "../../../docs/reference/python-sdk.md",

@@ -1,4 +1,4 @@
-import django
+from django.tasks import task as django_task
 
 from taskmesh.django import task
 
@@ -8,31 +8,32 @@ def cleanup() -> str:
     return "billing"
 
 
-if django.VERSION >= (6,):
-    from django.tasks import task as django_task
+@django_task(takes_context=True)
+def describe(context, *args, **kwargs):
+    return [context.attempt, context.task_result.task.priority, args, kwargs]
 
-    @django_task(takes_context=True)
-    def describe(context, *args, **kwargs):
-        return [context.attempt, context.task_result.task.priority, args, kwargs]
 
-    @django_task
-    async def reject(text):
-        import json
+@django_task
+async def reject(text):
+    import json
 
-        json.loads(text)
+    json.loads(text)
 
-    class Unprintable(Exception):
-        def __str__(self):
-            raise ValueError
 
-    ERRORS = [
-        ExceptionGroup("several", [KeyError()]),
-        ValueError("long" * 5_000),
-        OSError('remote:\n  File "other.py", line 1\nKeyError: 1'),
-        SystemExit(3),
-        Unprintable(),
-    ]
+class Unprintable(Exception):
+    def __str__(self):
+        raise ValueError
 
-    @django_task
-    def raise_error(index):
-        raise ERRORS[index]
+
+ERRORS = [
+    ExceptionGroup("several", [KeyError()]),
+    ValueError("long" * 5_000),
+    OSError('remote:\n  File "other.py", line 1\nKeyError: 1'),
+    SystemExit(3),
+    Unprintable(),
+]
+
+
+@django_task
+def raise_error(index):
+    raise ERRORS[index]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections import deque
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
-from typing import Any, ParamSpec, TypeVar, overload
+from typing import Any, overload
 from uuid import uuid4
 
 from .client.app import Task
@@ -26,9 +26,6 @@ from .steps.step_values import step_json, step_result
 from .transport.forks import PerProcess
 from .transport.mesh import Mesh
 from .values import json_of, restore
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 TASK_ID = "test"
 
@@ -106,11 +103,11 @@ class FakeContext:
         return list({one.id: one for one in self._submitted if one.id}.values())
 
     @overload
-    def run(
+    def run[**P, R](
         self, task: Task[P, Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs
     ) -> R: ...
     @overload
-    def run(self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
+    def run[**P, R](self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R: ...
     def run(self, task: Any, /, *args: Any, **kwargs: Any) -> Any:
         """Runs one attempt, and returns its result or raises its error. Steps stay stored.
 
@@ -120,7 +117,7 @@ class FakeContext:
             return run_in_new_loop(self._run(task, task.submission(*args, **kwargs), Mode.ASYNC))
         return block_on(self._run(task, task.submission(*args, **kwargs), Mode.BLOCKING))
 
-    async def arun(
+    async def arun[**P, R](
         self, task: Task[P, Coroutine[Any, Any, R]], /, *args: P.args, **kwargs: P.kwargs
     ) -> R:
         result: R = await self._run(task, task.submission(*args, **kwargs), Mode.ASYNC)

@@ -5,22 +5,20 @@ from __future__ import annotations
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
 from itertools import islice
-from typing import Any, Generic, Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Protocol
 
 #: The items and the cursor of the next page, which is empty after the last one.
-Page = tuple[Iterable[T], str]
+type Page[T] = tuple[Iterable[T], str]
 
 
 class Caller(Protocol):
     """Runs a coroutine in the background loop."""
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T: ...
-    async def arun(self, work: Coroutine[Any, Any, T]) -> T: ...
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T: ...
+    async def arun[T](self, work: Coroutine[Any, Any, T]) -> T: ...
 
 
-class Listing(Generic[T]):
+class Listing[T]:
     """Supports `for` and `async for`. Each iteration fetches pages on demand."""
 
     def __init__(

@@ -11,7 +11,7 @@ import re
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import partial
-from typing import Any, ParamSpec, Protocol, overload
+from typing import Any, Protocol, overload
 
 from google.protobuf.message import Message
 
@@ -25,7 +25,6 @@ from .validation import DEFAULT_DATA_LIMIT_BYTES, validate
 
 __all__ = ["asubmit", "submit"]
 
-P = ParamSpec("P")
 
 # All values are text, so that no driver encodes the JSON a second time.
 _INSERT = (
@@ -56,7 +55,7 @@ class AsyncCursor(Protocol):
 
 
 @overload
-def submit(
+def submit[**P](
     database: Cursor | Connection, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs
 ) -> str: ...
 @overload
@@ -103,7 +102,7 @@ def _write(database: Any, prepared: AbstractContextManager[tuple[str, ...]]) -> 
 
 
 @overload
-async def asubmit(
+async def asubmit[**P](
     database: AsyncCursor, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs
 ) -> str: ...
 @overload

@@ -62,7 +62,7 @@ class ServerProcess:
                 # An interrupted call, as after a test's timeout, leaves its response unread.
                 while response.get("reply") != request["id"]:
                     response = self._read(b'{"reply":')
-            except (EOFError, OSError, ValueError):  # A closed file raises ValueError.
+            except EOFError, OSError, ValueError:  # A closed file raises ValueError.
                 raise RuntimeError("the test mesh has stopped") from None
         if "error" in response:
             raise (ValueError if "field" in response else RuntimeError)(response["error"])

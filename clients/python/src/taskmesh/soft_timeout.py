@@ -7,20 +7,17 @@ import ctypes
 import signal
 import threading
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from .errors import SoftTimeoutError
 
-T = TypeVar("T")
 
-
-def run_function_with_limit(seconds: float, call: Callable[[], T]) -> T:
+def run_function_with_limit[T](seconds: float, call: Callable[[], T]) -> T:
     if threading.current_thread() is threading.main_thread() and hasattr(signal, "pthread_kill"):
         return _run_with_signal(seconds, call)
     return _run_with_async_exception(seconds, call)
 
 
-def _run_with_signal(seconds: float, call: Callable[[], T]) -> T:
+def _run_with_signal[T](seconds: float, call: Callable[[], T]) -> T:
     """A signal also interrupts blocking calls, but only the main thread can handle it."""
     is_running = True
 
@@ -42,7 +39,7 @@ def _run_with_signal(seconds: float, call: Callable[[], T]) -> T:
         signal.signal(signal.SIGUSR1, previous)
 
 
-def _run_with_async_exception(seconds: float, call: Callable[[], T]) -> T:
+def _run_with_async_exception[T](seconds: float, call: Callable[[], T]) -> T:
     """The interpreter raises the error when the thread next runs Python code."""
     thread = ctypes.c_ulong(threading.get_ident())
     set_error = ctypes.pythonapi.PyThreadState_SetAsyncExc
@@ -69,7 +66,7 @@ def _run_with_async_exception(seconds: float, call: Callable[[], T]) -> T:
         timer.cancel()
 
 
-async def run_coroutine_with_limit(seconds: float, work: Awaitable[T]) -> T:
+async def run_coroutine_with_limit[T](seconds: float, work: Awaitable[T]) -> T:
     """Cancels the coroutine. An asyncio timer would keep running while the task is suspended."""
     task, loop = asyncio.current_task(), asyncio.get_running_loop()
     assert task is not None

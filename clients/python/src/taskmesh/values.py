@@ -74,7 +74,7 @@ def native_json(value: Any) -> str | None:
         shape = text.encode().translate(DIGITS_TO_ZERO)
         is_suspect = b"0" * 16 in shape or CONVERTED_KEY.search(shape)
         return None if is_suspect and not is_native(value) else text
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         return None
 
 
@@ -82,7 +82,7 @@ def is_native(value: Any) -> bool:
     """Whether JSON returns an equal value in every language."""
     try:
         return bool(json.loads(_encode(value), parse_int=_portable_integer) == value)
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         return False
 
 
@@ -413,7 +413,7 @@ def annotation_of(function: Any, name: str) -> Any:
         return function if name == "return" else Any
     try:
         annotation = getattr(function, "__annotations__", {}).get(name, Any)
-    except NameError as error:  # Python 3.14 evaluates annotations on first access.
+    except NameError as error:  # Annotations are evaluated on first access.
         _warn_unresolved(f"in {function.__qualname__}", str(error))
         return Any
     return _resolve(annotation, getattr(function, "__globals__", {}))

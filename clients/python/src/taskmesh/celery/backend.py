@@ -8,7 +8,7 @@ import logging
 import time
 import zlib
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from celery import maybe_signature, states
 from celery.backends.asynchronous import AsyncBackendMixin
@@ -25,7 +25,6 @@ from ..redaction import redact_url
 from .connection import client_for, settings_of
 from .result_consumer import ResultConsumer, notice_of
 
-T = TypeVar("T")
 logger = logging.getLogger(__name__)
 
 DEFAULT_QUEUE = "celery.results"
@@ -244,7 +243,7 @@ class Backend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         transaction = pb.Transaction(queue=self.queue, conditions=conditions, changes=changes)
         return self._retrying(self.store.transact, transaction)
 
-    def _retrying(self, call: Callable[..., T], *args: Any) -> T:
+    def _retrying[T](self, call: Callable[..., T], *args: Any) -> T:
         def pause_after(error: Exception, pauses: Any, retries: int) -> Any:
             logger.warning("the result backend is unavailable, retrying: %s", error)
             return next(pauses)

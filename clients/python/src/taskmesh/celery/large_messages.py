@@ -76,7 +76,7 @@ def stored_message(channel: Any, task: Task) -> Any:
         if PARTS in payload:
             payload = loads(download(channel.broker.app.store, task, payload[PARTS]) or "")
         return virtual.Message(payload, channel)
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except AttributeError, KeyError, TypeError, ValueError:
         return None
 
 

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from kombu.exceptions import OperationalError
 
@@ -22,8 +22,6 @@ from ..transport.watchdog import Watchdog
 from ..transport.writer import is_redis_full
 from ..transport.writes import new_id
 from .large_messages import PART_LENGTH
-
-T = TypeVar("T")
 
 #: How often a waiting call checks whether all nodes have exited.
 REFUSAL_CHECK_SECONDS = 0.2
@@ -71,14 +69,14 @@ class DeadlineStore(Store):
     def query(self, queue: str, queries: Sequence[Query]) -> list[QueryResult]:
         return self._run(partial(self._app.store._query, queue, queries))
 
-    def _run(self, call: Callable[[float], Awaitable[T]]) -> T:
+    def _run[T](self, call: Callable[[float], Awaitable[T]]) -> T:
         try:
             return self._app.connection.background.run(self._until_deadline(call))
-        except (OperationalError, UnavailableError):
+        except OperationalError, UnavailableError:
             self.has_failed = True
             raise
 
-    async def _until_deadline(self, call: Callable[[float], Awaitable[T]]) -> T:
+    async def _until_deadline[T](self, call: Callable[[float], Awaitable[T]]) -> T:
         mesh, now = self._app.connection.mesh, self._app.connection.outage.now
         deadline = now() + self._seconds_left
 

@@ -22,7 +22,7 @@ from datetime import datetime
 from itertools import islice, takewhile
 from pathlib import Path
 from types import GenericAlias
-from typing import Any, Generic, Literal, ParamSpec, TypeVar, Unpack, cast, overload
+from typing import Any, Literal, Unpack, cast, overload
 
 from ..django_debug import protect_error_reports
 from ..errors import InvalidDataError, NonRetryableError, converting, invalid
@@ -56,9 +56,6 @@ from .search import FILTERS, Selection, change_tasks, filter_of, list_tasks, str
 from .submitting import GROUP_SIZE, AtomicGroup, Group, Outgoing, SubmissionOutcome, dispatch
 from .watch import Watch
 
-P = ParamSpec("P")
-R = TypeVar("R")
-T = TypeVar("T")
 WorkerMiddleware = Callable[[CurrentTask], Iterator[None]]
 ClientMiddleware = Callable[[Submission], Iterator[None]]
 ErrorTypes = type[BaseException] | Sequence[type[BaseException]]
@@ -111,9 +108,9 @@ class App(Client):
         self._test_connections: dict[tuple[str, ...], PerProcess[Connection]] = {}
 
     @overload
-    def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
+    def task[**P, R](self, function: Callable[P, R], /) -> Task[P, R]: ...
     @overload
-    def task(
+    def task[**P, R](
         self,
         /,
         *,
@@ -143,7 +140,7 @@ class App(Client):
         for option in options.keys() - Options.__annotations__.keys():
             raise unknown_option(option)
 
-        def declare(function: Callable[P, R]) -> Task[P, R]:
+        def declare[**P, R](function: Callable[P, R]) -> Task[P, R]:
             task = Task(
                 self,
                 name or function.__name__,
@@ -159,9 +156,9 @@ class App(Client):
         return declare if function is None else declare(function)
 
     @overload
-    def workflow(self, function: Callable[P, R], /) -> Task[P, R]: ...
+    def workflow[**P, R](self, function: Callable[P, R], /) -> Task[P, R]: ...
     @overload
-    def workflow(
+    def workflow[**P, R](
         self,
         /,
         *,
@@ -202,7 +199,7 @@ class App(Client):
         defaults = step_defaults(step_max_attempts, step_backoff, step_timeout)
         declare_task = self.task(**options)
 
-        def declare(function: Callable[P, R]) -> Task[P, R]:
+        def declare[**P, R](function: Callable[P, R]) -> Task[P, R]:
             task: Task[P, R] = declare_task(function)
             task._step_defaults, task._resets_attempts = defaults, reset_attempts
             return task
@@ -221,7 +218,7 @@ class App(Client):
         self._client_chain.add(middleware)
         return middleware
 
-    def on_process_start(self, hook: Callable[[], T]) -> Callable[[], T]:
+    def on_process_start[T](self, hook: Callable[[], T]) -> Callable[[], T]:
         """Registers a function that runs once in a worker's process, and in each pool process,
         before the first task."""
         if inspect.iscoroutinefunction(hook) or not callable(hook):
@@ -479,13 +476,13 @@ class App(Client):
     def _coroutine_scope(self) -> AbstractAsyncContextManager[None]:
         return nullcontext()
 
-    def _run_blocking(self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    def _run_blocking[T](self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Runs a coroutine from blocking code, whose thread may already have an event loop."""
         with ThreadPoolExecutor(1) as thread:
             context = copy_context()
             return thread.submit(lambda: context.run(run_in_new_loop, function())).result()
 
-    async def _run_in_thread(self, function: Callable[[], T]) -> T:
+    async def _run_in_thread[T](self, function: Callable[[], T]) -> T:
         return await asyncio.to_thread(function)
 
     def _handler(self, type: str) -> Task[..., Any]:
@@ -562,7 +559,7 @@ class App(Client):
             self.nodes, self.channels, self._connection, self._test_nodes = saved
 
 
-class Task(Generic[P, R]):
+class Task[**P, R]:
     """A function that workers run. Calling it directly runs it locally."""
 
     def __init__(
@@ -604,7 +601,7 @@ class Task(Generic[P, R]):
         return task
 
     @overload
-    def submit(
+    def submit[T](
         self: Task[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs
     ) -> Handle[T]: ...
     @overload
@@ -617,7 +614,7 @@ class Task(Generic[P, R]):
         return self.app.submit(self.name, self._data_of(args, kwargs), **self._options_for(args))
 
     @overload
-    async def asubmit(
+    async def asubmit[T](
         self: Task[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs
     ) -> Handle[T]: ...
     @overload
@@ -628,7 +625,9 @@ class Task(Generic[P, R]):
         )
 
     @overload
-    def invoke(self: Task[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs) -> T: ...
+    def invoke[T](
+        self: Task[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs
+    ) -> T: ...
     @overload
     def invoke(self, *args: P.args, **kwargs: P.kwargs) -> R: ...
     def invoke(self, *args: Any, **kwargs: Any) -> Any:
@@ -641,7 +640,7 @@ class Task(Generic[P, R]):
         return block_on(self.app._invoke(self.submission(*args, **kwargs), Mode.BLOCKING))
 
     @overload
-    async def ainvoke(
+    async def ainvoke[T](
         self: Task[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs
     ) -> T: ...
     @overload

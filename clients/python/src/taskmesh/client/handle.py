@@ -7,7 +7,7 @@ import json
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from datetime import datetime
-from typing import Any, Generic, Literal, TypeVar, cast
+from typing import Any, Literal, cast
 
 from ..errors import (
     RefusedError,
@@ -42,8 +42,6 @@ from .variants import variants
 
 __all__ = ["Handle", "Status", "TaskInfo"]
 
-R = TypeVar("R")
-W = TypeVar("W")
 Difference = Literal["type", "queue", "data"]
 
 #: How long one read waits for a task to finish before it is repeated.
@@ -58,7 +56,7 @@ FINISHED = (
 )
 
 
-class Handle(Generic[R]):
+class Handle[R]:
     """Each blocking method has an asyncio variant with the prefix `a`."""
 
     def __init__(
@@ -284,7 +282,7 @@ class Handle(Generic[R]):
                 request.run_at_ms = epoch_ms(run_at)
         return request
 
-    async def _write(self, send: Callable[[Any], Coroutine[Any, Any, W]], request: Any) -> W:
+    async def _write[W](self, send: Callable[[Any], Coroutine[Any, Any, W]], request: Any) -> W:
         def send_named() -> Coroutine[Any, Any, W]:
             name_writer(request)
             return send(request)

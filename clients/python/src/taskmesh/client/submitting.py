@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from contextlib import ExitStack
 from contextvars import Context, copy_context
 from functools import partial
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 from ..errors import RefusedError, TaskmeshError, invalid
 from ..gen.task_pb2 import Task, TypeDefaults
@@ -22,8 +22,6 @@ from ..transport.writes import list_needs_redis, needs_redis, new_id
 from .handle import Difference, Handle
 from .middleware import Chain
 from .options import Submission, apply_declaration, child_key, submission_of
-
-T = TypeVar("T")
 
 #: How many tasks of `submit_many` are in flight together.
 GROUP_SIZE = 4_000
@@ -115,7 +113,7 @@ class Outgoing:
         return Handle(self.connection, id, created, response.index, self._result_types, differs)
 
 
-async def dispatch(
+async def dispatch[T](
     connection: Connection,
     tasks: Sequence[Outgoing],
     send: Callable[[], Coroutine[Any, Any, T]],

@@ -2,13 +2,10 @@
 
 import inspect
 from collections.abc import Callable, Coroutine
-from typing import Any, ParamSpec, TypeVar, cast, get_type_hints
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from typing import Any, cast, get_type_hints
 
 
-def variants(
+def variants[**P, T](
     method: Callable[P, Coroutine[Any, Any, T]],
 ) -> tuple[Callable[P, T], Callable[P, Coroutine[Any, Any, T]]]:
     """Returns `name` and `aname` for the method `_name`. Both run it through `self._connection`.

@@ -1,4 +1,4 @@
-"""A backend for `django.tasks`, which requires Django 6."""
+"""A backend for `django.tasks`."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from types import MethodType
-from typing import Any, NoReturn, TypeVar, cast, overload
+from typing import Any, NoReturn, cast, overload
 
 from ..client.app import EXTRA_ARGUMENTS, error_types
 from ..client.handle import Handle
@@ -40,8 +40,6 @@ from .celery_result import REVOKE_EVENT, AsyncResult
 from .registry import app, type_of
 from .tagged_task import TaggedTask, tagged, untagged
 from .unsupported import unsupported, unsupported_attribute, unsupported_option
-
-R = TypeVar("R")
 
 #: Metadata that lists the keys of the data that were passed by position. The data keeps the names,
 #: because edits rely on them.
@@ -111,7 +109,7 @@ class Request:
 _request: ContextVar[Request | None] = ContextVar("taskmesh_celery_request", default=None)
 
 
-class SharedTask(TaggedTask[..., R]):
+class SharedTask[R](TaggedTask[..., R]):
     """A task with the methods of a Celery task, in addition to the native ones."""
 
     MaxRetriesExceededError = MaxRetriesExceededError
@@ -371,9 +369,9 @@ async def _received_events(engine: Engine) -> Container[str]:
 
 
 @overload
-def shared_task(function: Callable[..., R], /, **options: Any) -> SharedTask[R]: ...
+def shared_task[R](function: Callable[..., R], /, **options: Any) -> SharedTask[R]: ...
 @overload
-def shared_task(**options: Any) -> Callable[[Callable[..., R]], SharedTask[R]]: ...
+def shared_task[R](**options: Any) -> Callable[[Callable[..., R]], SharedTask[R]]: ...
 def shared_task(function: Callable[..., Any] | None = None, /, **options: Any) -> Any:
     """Declares a task as Celery's decorator does. It is retried only if it asks to be.
 
@@ -383,7 +381,7 @@ def shared_task(function: Callable[..., Any] | None = None, /, **options: Any) -
         raise TypeError(f"pass the name as a keyword: @shared_task(name={function!r})")
     name = options.pop("name", None)
 
-    def declare(function: Callable[..., R]) -> SharedTask[R]:
+    def declare[R](function: Callable[..., R]) -> SharedTask[R]:
         return app._declare(SharedTask(function, name, options.copy()))
 
     return declare if function is None else declare(function)

@@ -22,7 +22,9 @@ def crontab(
     month_of_year: Field = "*",
 ) -> str:
     """Returns the cron expression for the arguments of Celery's `crontab`."""
-    fields = list(map(_text, (minute, hour, day_of_month, month_of_year, day_of_week), VALUES))
+    fields = list(
+        map(_text, (minute, hour, day_of_month, month_of_year, day_of_week), VALUES, strict=True)
+    )
     if fields[2] != "*" and fields[4] != "*":
         # Celery requires both days to match. Without the prefix, cron requires either.
         fields[4] = f"+{fields[4]}"

@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
 from contextvars import Context
 from functools import partial
-from typing import Any, ParamSpec, Self, TypeVar, Unpack, cast, overload
+from typing import Any, Self, Unpack, cast, overload
 
 import django
 from asgiref.sync import async_to_sync, sync_to_async
@@ -37,11 +37,6 @@ from ..validation import MAX_TYPE_LENGTH, TASK_ID
 from . import databases
 from .conf import Config, Mode, is_testing, read_config
 from .transactions import Deferred, open_transactions, unsent_task, write_to_outbox
-
-P = ParamSpec("P")
-R = TypeVar("R")
-T = TypeVar("T")
-D = TypeVar("D", bound=Task[..., Any])
 
 
 class DjangoOptions(Options, total=False):
@@ -116,7 +111,7 @@ class DjangoApp(App):
         declare = task(**options)
         return declare if function is None else declare(function)
 
-    def _declare(self, declared: D) -> D:
+    def _declare[D: Task[..., Any]](self, declared: D) -> D:
         """A module that is reloaded replaces its own tasks."""
         other = self.tasks.get(declared.name)
         if other is not None and _origin(other) != _origin(declared):
@@ -176,7 +171,7 @@ class DjangoApp(App):
         """The parent waits for the child, which therefore cannot wait for a commit."""
         return await super()._invoke(self._prepare(original)[0], mode)
 
-    async def _in_order(self, work: Coroutine[Any, Any, T]) -> T:
+    async def _in_order[T](self, work: Coroutine[Any, Any, T]) -> T:
         """A workflow must not see the SDK's own thread switch as I/O outside a step."""
         engine = parent_engine(self.connection)
         return cast(T, await (engine.in_order(work) if engine else work))
@@ -248,13 +243,13 @@ class DjangoApp(App):
     def _coroutine_scope(self) -> AbstractAsyncContextManager[None]:
         return databases.coroutine_scope()
 
-    def _run_blocking(self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
+    def _run_blocking[T](self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """The coroutine's queries run on the caller's thread, and so in its transaction."""
         if asyncio._get_running_loop() is not None:
             return super()._run_blocking(function)
         return async_to_sync(function)()
 
-    async def _run_in_thread(self, function: Callable[[], T]) -> T:
+    async def _run_in_thread[T](self, function: Callable[[], T]) -> T:
         return await sync_to_async(function)()
 
 
@@ -271,7 +266,7 @@ def _set_up_pool_process(database_names: dict[str, Any]) -> None:
     app.autodiscover()
 
 
-class DjangoTask(Task[P, R]):
+class DjangoTask[**P, R](Task[P, R]):
     """A task whose submissions wait for the caller's transactions."""
 
     def with_options(self, **options: Unpack[DjangoOptions]) -> Self:
@@ -282,9 +277,9 @@ app = DjangoApp()
 
 
 @overload
-def task(function: Callable[P, R], /) -> DjangoTask[P, R]: ...
+def task[**P, R](function: Callable[P, R], /) -> DjangoTask[P, R]: ...
 @overload
-def task(
+def task[**P, R](
     *,
     name: str = ...,
     retry_on: ErrorTypes | None = ...,
@@ -306,7 +301,7 @@ def task(
     for option in options.keys() - DjangoOptions.__annotations__.keys():
         raise unknown_option(option, ". For Celery's options, use shared_task")
 
-    def declare(function: Callable[P, R]) -> DjangoTask[P, R]:
+    def declare[**P, R](function: Callable[P, R]) -> DjangoTask[P, R]:
         settings = cast(Options, options), retry_on, soft_timeout
         return app._declare(DjangoTask(app, type_of(function, name), function, *settings))
 

@@ -48,7 +48,7 @@ LOCATIONS = {
 def _is_time_zone(name: Any) -> bool:
     try:
         ZoneInfo(name)
-    except (KeyError, OSError, TypeError, ValueError):
+    except KeyError, OSError, TypeError, ValueError:
         return False
     return name not in LOCATIONS
 

@@ -8,16 +8,13 @@ import json
 from collections.abc import Callable
 from datetime import date, datetime, time
 from decimal import Decimal
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 from uuid import UUID
 
 from django.utils.functional import Promise
 
 from ..values import MAX_SAFE_INTEGER, MismatchError, json_of
 from .registry import DjangoTask
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 TAG_KEYS = {"$type", "$value"}
 #: By tag: the class, and its conversions to and from JSON. A datetime is also a date.
@@ -72,7 +69,7 @@ def untagged(value: Any) -> Any:
         raise MismatchError(f"{value!r:.200} is not a valid tagged value") from error
 
 
-class TaggedTask(DjangoTask[P, R]):
+class TaggedTask[**P, R](DjangoTask[P, R]):
     def _signature_of(self, function: Callable[..., Any]) -> inspect.Signature:
         """A decorator may take other arguments than the function that it wraps."""
         return inspect.signature(function, follow_wrapped=False)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from contextvars import copy_context
 from functools import partial
 from itertools import count
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from ..errors import ChildFailedError, NonRetryableError, require_readable
 from ..gen import task_family_pb2 as family_pb
@@ -26,7 +26,6 @@ from .step_options import Step, reversal_of
 from .step_values import error_json, stored_error, stored_value
 from .waits import Wait, outer_scope
 
-T = TypeVar("T")
 #: Returns the result annotation of a task type.
 ResultTypes = Callable[[str], Any]
 #: A suspension names no more children. The others are noticed at a later wake.
@@ -185,10 +184,10 @@ class Results:
         self._replay, self._request, self._types, self._failed = replay, request, types, failed
         request.id, request.min_index = replay.run.assigned.task_id, replay.run.assigned.fence
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         return block_on(self._replay.run.call(work, Mode.BLOCKING))
 
-    async def arun(self, work: Coroutine[Any, Any, T]) -> T:
+    async def arun[T](self, work: Coroutine[Any, Any, T]) -> T:
         loop = self._replay.run.connection.background.loop
         return cast(T, await Request.send(self._replay, lambda _: work, Mode.ASYNC, loop))
 

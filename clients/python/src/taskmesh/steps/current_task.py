@@ -13,7 +13,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
-from typing import Any, NoReturn, ParamSpec, TypeVar, cast, overload
+from typing import Any, NoReturn, cast, overload
 from uuid import uuid4
 
 from ..errors import InvalidEventError, NonRetryableError, is_retryable
@@ -37,10 +37,6 @@ from .scope import Scope, current_scope, is_step_aborted, setting
 from .step import StepCall
 from .step_options import Step, step_of, wait_ms
 from .waits import EventWait, Now, Patch, Sleep
-
-P = ParamSpec("P")
-T = TypeVar("T")
-D = TypeVar("D")
 
 #: The limit on unsent lines, which is the mesh's limit per batch. The oldest are dropped.
 MAX_LINES = 1_000
@@ -165,7 +161,7 @@ class CurrentTask:
     def _take_progress(self) -> Progress | None:
         return self._unsent_progress.pop() if self._unsent_progress else None
 
-    def step(
+    def step[**P, T](
         self, name: str | Step, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
     ) -> T:
         """Calls the function and commits its result. Later runs get that result without a call.
@@ -179,7 +175,7 @@ class CurrentTask:
         return cast(T, block_on(self._step(name, call, Mode.BLOCKING)))
 
     @overload
-    async def astep(
+    async def astep[**P, T](
         self,
         name: str | Step,
         function: Callable[P, Awaitable[T]],
@@ -188,7 +184,7 @@ class CurrentTask:
         **kwargs: P.kwargs,
     ) -> T: ...
     @overload
-    async def astep(
+    async def astep[**P, T](
         self, name: str | Step, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
     ) -> T: ...
     async def astep(self, name: str | Step, function: Any, /, *args: Any, **kwargs: Any) -> Any:
@@ -203,7 +199,7 @@ class CurrentTask:
         with running(self):
             return await StepCall.call(self._engine.replay, step, call, arguments, mode)
 
-    def each(
+    def each[D, T](
         self,
         name: str,
         items: Iterable[D],
@@ -221,7 +217,7 @@ class CurrentTask:
         """
         return block_on(self._each(name, items, function, key, concurrency, Mode.BLOCKING))
 
-    async def aeach(
+    async def aeach[D, T](
         self,
         name: str,
         items: Iterable[D],
@@ -286,11 +282,13 @@ class CurrentTask:
             await sleep.outcome()
 
     @overload
-    def wait_for_event(self, name: str, timeout: None = None, *, type: type[T]) -> T: ...
+    def wait_for_event[T](self, name: str, timeout: None = None, *, type: type[T]) -> T: ...
     @overload
-    def wait_for_event(self, name: str, timeout: Duration | None, *, type: type[T]) -> T | None: ...
+    def wait_for_event[T](
+        self, name: str, timeout: Duration | None, *, type: type[T]
+    ) -> T | None: ...
     @overload
-    def wait_for_event(
+    def wait_for_event[D, T](
         self, name: str, timeout: Duration | None, default: D, *, type: type[T]
     ) -> T | D: ...
     @overload
@@ -309,13 +307,13 @@ class CurrentTask:
         return block_on(self._wait_for_event(name, timeout, default, type, Mode.BLOCKING))
 
     @overload
-    async def await_for_event(self, name: str, timeout: None = None, *, type: type[T]) -> T: ...
+    async def await_for_event[T](self, name: str, timeout: None = None, *, type: type[T]) -> T: ...
     @overload
-    async def await_for_event(
+    async def await_for_event[T](
         self, name: str, timeout: Duration | None, *, type: type[T]
     ) -> T | None: ...
     @overload
-    async def await_for_event(
+    async def await_for_event[D, T](
         self, name: str, timeout: Duration | None, default: D, *, type: type[T]
     ) -> T | D: ...
     @overload
@@ -398,7 +396,7 @@ async def _result_of(returned: Any, mode: Mode) -> Any:
 def _wake_time_ms(time: datetime) -> int:
     try:
         return epoch_ms(time)
-    except (AttributeError, ValueError):
+    except AttributeError, ValueError:
         raise NonRetryableError(f"time must be {AWARE_DATETIME}, not {time!r}") from None
 
 

@@ -11,13 +11,11 @@ import sys
 import threading
 from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
-from typing import Any, TypeVar
+from typing import Any
 
 from ..transport.forks import PerProcess
 from .mode import Mode, Signal
 from .scope import Scope, current_branch, current_scope
-
-T = TypeVar("T")
 
 if sys.platform == "win32":
     DefaultLoop = asyncio.ProactorEventLoop
@@ -144,7 +142,7 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
     return WorkerLoop()
 
 
-def run_in_new_loop(work: Coroutine[Any, Any, T]) -> T:
+def run_in_new_loop[T](work: Coroutine[Any, Any, T]) -> T:
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         return runner.run(work)
 
@@ -158,7 +156,7 @@ def _start_helper_loop() -> WorkerLoop:
 _helper_loop = PerProcess(_start_helper_loop)
 
 
-async def run_in_helper_loop(function: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def run_in_helper_loop[T](function: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """For a caller on another kind of loop. A cancellation waits until the function has unwound."""
     loop, tasks, done = _helper_loop.get(), list[asyncio.Task[T]](), Signal(Mode.ASYNC)
 

@@ -8,11 +8,9 @@ import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from enum import Enum, auto
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from ..transport.green_threads import Alarm
-
-T = TypeVar("T")
 
 POLL_SECONDS = 0.005
 
@@ -60,7 +58,7 @@ class Signal:
             pass
 
 
-def block_on(coroutine: Coroutine[Any, Any, T]) -> T:
+def block_on[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine whose mode is BLOCKING."""
     try:
         coroutine.send(None)

@@ -7,7 +7,7 @@ import os
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent import futures
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from ..errors import RefusedError, UnavailableError
 from ..gen.external_worker_service_pb2 import TaskToRun
@@ -17,8 +17,6 @@ from ..transport.node import Method
 from .loop import WorkerLoop
 from .mode import Mode
 from .scope import Scope, current_scope
-
-T = TypeVar("T")
 
 RETRY_SECONDS = 0.2
 #: An ordered key waits this long at most for a stopped handler or step that has not returned.
@@ -111,7 +109,7 @@ class Run:
         self.is_superseded = True
         self.fail(Interrupted("the attempt has ended"), halts=True)
 
-    async def call(self, work: Coroutine[Any, Any, T], mode: Mode) -> T:
+    async def call[T](self, work: Coroutine[Any, Any, T], mode: Mode) -> T:
         """Runs the work in the background loop."""
         if mode is Mode.ASYNC:
             return await self.connection.background.arun(work)
@@ -123,7 +121,7 @@ class Run:
 
     # The remaining methods run in the background loop.
 
-    async def retrying(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def retrying[T](self, call: Callable[[], Awaitable[T]]) -> T:
         """Retries for as long as the attempt lives, so that an outage does not repeat a step."""
         while True:
             try:

@@ -111,7 +111,7 @@ def wait_ms(field: str, duration: Duration) -> int:
     try:
         if (ms := milliseconds(duration)) <= MAX_WAIT_MS:
             return max(0, ms)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         pass
     raise NonRetryableError(
         f"{field} must be seconds or a timedelta of at most 10 years, not {duration!r}"

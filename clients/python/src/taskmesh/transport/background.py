@@ -15,7 +15,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
 from contextvars import copy_context
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakSet
 
 from .clocks import monotonic
@@ -29,8 +29,6 @@ from .green_threads import (
     wait_for,
 )
 from .parking import park_at_exit
-
-T = TypeVar("T")
 
 _loops: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
 
@@ -102,7 +100,7 @@ class BackgroundLoop:
         self.loop.call_soon_threadsafe(self.loop.stop)
         wait_for(closed)
 
-    def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+    def start[T](self, work: Coroutine[Any, Any, T]) -> Future[T]:
         self._begin_call()
         if uses_eventlet():
             return start_from_hub(self.loop, work)
@@ -111,7 +109,7 @@ class BackgroundLoop:
     def _begin_call(self) -> None:
         """Makes sure that the loop is running."""
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Blocks until the work is done. Ctrl+C cancels it."""
         if not is_green():
             self._begin_call()
@@ -122,7 +120,7 @@ class BackgroundLoop:
         finally:
             future.cancel()
 
-    async def arun(self, work: Coroutine[Any, Any, T]) -> T:
+    async def arun[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Awaits the work from any other loop. Cancelling the call cancels the work."""
         return await asyncio.wrap_future(self.start(work))
 
@@ -153,13 +151,13 @@ class OnDemandLoop(BackgroundLoop):
                 thread.start()
                 self._thread = thread
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         try:
             return super().run(work)
         finally:
             self._finish_call()
 
-    async def arun(self, work: Coroutine[Any, Any, T]) -> T:
+    async def arun[T](self, work: Coroutine[Any, Any, T]) -> T:
         try:
             return await super().arun(work)
         finally:
@@ -185,7 +183,7 @@ class OnDemandLoop(BackgroundLoop):
             self.loop.close()
 
 
-def run_from_thread(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> T:
+def run_from_thread[T](loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> T:
     """Like `run_coroutine_threadsafe(...).result()`, without the cost of two chained futures."""
     task: asyncio.Task[T] | None = None
     running = threading.Lock()
@@ -209,7 +207,7 @@ def run_from_thread(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T
     return task.result()
 
 
-def start_from_hub(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> Future[T]:
+def start_from_hub[T](loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> Future[T]:
     """Like `run_coroutine_threadsafe`, but only the caller's eventlet hub touches the future."""
     future: Future[T] = Future()
     task: asyncio.Task[T] | None = None
@@ -262,7 +260,7 @@ class Mailbox:
         self._calls: deque[tuple[Callable[[Any], object], Any]] = deque()
         self._is_scheduled = False
 
-    def post(self, callback: Callable[[T], object], argument: T) -> None:
+    def post[T](self, callback: Callable[[T], object], argument: T) -> None:
         self._calls.append((callback, argument))
         if not self._is_scheduled:
             self._is_scheduled = True

@@ -11,16 +11,12 @@ import uuid
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
 
 from ..errors import TaskmeshError, UnavailableError
 from .delivery import Delivery, current_delivery
 from .writer import is_reserve_exhausted
-
-Item = TypeVar("Item", bound=Message)
-Result = TypeVar("Result")
 
 KIB = 1_024
 #: What an item counts against the credit, in addition to its size.
@@ -45,7 +41,7 @@ MAX_DEADLINE_GAP_SECONDS = 1.0
 
 
 @dataclass(frozen=True, slots=True)
-class Batch(Generic[Item]):
+class Batch[Item: Message]:
     items: list[Item]
     #: Identifies the batcher to the leader, which lets senders take turns.
     sender: str
@@ -60,7 +56,7 @@ class Batch(Generic[Item]):
 
 
 @dataclass(frozen=True, slots=True)
-class BatchResponse(Generic[Result]):
+class BatchResponse[Result]:
     #: One for each item, in order.
     outcomes: Sequence[Result | Exception]
     #: 0 if the response has no credit.
@@ -68,7 +64,7 @@ class BatchResponse(Generic[Result]):
 
 
 @dataclass(slots=True)
-class Write(Generic[Item, Result]):
+class Write[Item: Message, Result]:
     item: Item
     key: str
     size_bytes: int
@@ -88,7 +84,7 @@ class Write(Generic[Item, Result]):
             self.result.set_result(outcome)
 
 
-class Batcher(Generic[Item, Result]):
+class Batcher[Item: Message, Result]:
     """
     :param retry_for: the seconds within which the leader must start on a write
     :param now: the clock for that time

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from ..errors import TaskmeshError, TimedOutError, invalid
 from ..gen.steps_pb2 import SendEventRequest, StepWrite
@@ -28,8 +28,6 @@ from .outage_clock import OutageClock
 from .transfer_clock import TransferClock
 from .writer import name_writer, until_admitted, until_available, waits_out_outages
 from .writes import Writes
-
-T = TypeVar("T")
 
 DATA_LIMIT_TTL_SECONDS = 10.0
 
@@ -175,15 +173,15 @@ class Connection:
         """Applies a request with an `operation` field once, even if it is resent."""
         return await self.mesh.change(method, request, retry_for=self.retry_for)
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Blocks until the work finishes, or raises TimedOutError."""
         return self.background.run(self.timed(work))
 
-    async def arun(self, work: Coroutine[Any, Any, T]) -> T:
+    async def arun[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Like `run`. Cancelling the caller cancels the work."""
         return await self.background.arun(self.timed(work))
 
-    async def write(
+    async def write[T](
         self,
         send: Callable[[], Coroutine[Any, Any, T]],
         *,
@@ -195,7 +193,7 @@ class Connection:
             lambda is_repeat: self.timed(send(), is_resend or is_repeat), is_child
         )
 
-    async def timed(self, work: Coroutine[Any, Any, T], is_resend: bool = False) -> T:
+    async def timed[T](self, work: Coroutine[Any, Any, T], is_resend: bool = False) -> T:
         """Applies the timeout. Run it as a separate task in the background loop."""
         delivery = Delivery(is_resend=is_resend)
         current_delivery.set(delivery)
@@ -224,7 +222,7 @@ class Connection:
         return Writes(self.mesh, self.retry_for, now)
 
 
-async def with_timeout(
+async def with_timeout[T](
     seconds: float | None,
     work: Coroutine[Any, Any, T],
     timeout_detail: str = "the operation may or may not have been applied",

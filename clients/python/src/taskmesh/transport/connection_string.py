@@ -75,7 +75,7 @@ def pem_of(authorities: str) -> str:
         certificates = [base64.urlsafe_b64decode(f"{one}==") for one in authorities.split(",")]
         for certificate in certificates:
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=certificate)
-    except (AttributeError, TypeError, ValueError, OSError):
+    except AttributeError, TypeError, ValueError, OSError:
         raise invalid(
             "ca", "is not a valid certificate: copy the whole connection string"
         ) from None

@@ -10,15 +10,13 @@ import re
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from ..errors import invalid
 from ..redaction import redact
 from .forks import close_on_fork
 from .host_addresses import addresses_of
-
-T = TypeVar("T")
 
 # Unlike https_proxy, grpc_proxy is set on purpose for gRPC.
 PROXY_SETTING = os.environ.get("TASKMESH_USE_PROXY", str(bool(os.environ.get("grpc_proxy"))))  # noqa: SIM112
@@ -90,7 +88,7 @@ async def connect(family: int, address: Any) -> socket.socket:
     return sock
 
 
-async def with_redial(
+async def with_redial[T](
     attempt: Callable[[], Awaitable[T]],
     discard: Callable[[T], object],
     may_redial: Callable[[], bool] = lambda: True,

@@ -8,9 +8,6 @@ import socket
 import threading
 import weakref
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
@@ -28,7 +25,7 @@ def close_on_fork(sock: socket.socket) -> socket.socket:
     return sock
 
 
-class PerProcess(Generic[T]):
+class PerProcess[T]:
     """A lazily created value that a forked child creates again."""
 
     def __init__(self, create: Callable[[], T]) -> None:

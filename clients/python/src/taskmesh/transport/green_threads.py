@@ -16,11 +16,9 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import cache, partial
-from typing import Any, TypeVar
+from typing import Any
 
 from .forks import PerProcess, close_on_fork
-
-T = TypeVar("T")
 
 #: Calls a function with arguments, perhaps later. Any thread can use it.
 Post = Callable[..., object]
@@ -98,7 +96,7 @@ class Alarm:
         self._post(self.event.set)
 
 
-def wait_for(future: Future[T]) -> T:
+def wait_for[T](future: Future[T]) -> T:
     """Blocks the calling thread or, under gevent and eventlet, only the calling greenlet."""
     if is_green():
         done = Alarm()

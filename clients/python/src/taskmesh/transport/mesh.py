@@ -12,7 +12,7 @@ from contextlib import suppress
 from contextvars import Context
 from functools import partial
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 
 from grpclib.const import Status
 
@@ -38,8 +38,6 @@ from .transfer_clock import TransferClock
 from .versions import MINIMUM_VERSION, UPGRADE, version_error
 from .watchdog import Watchdog
 from .writer import until_available
-
-T = TypeVar("T")
 
 TRY_TIMEOUT_SECONDS = 2.0
 MAX_TRY_TIMEOUT_SECONDS = 10.0
@@ -245,7 +243,7 @@ class Mesh:
         self._version = cluster.version
         return version_error(cluster) if cluster.version < MINIMUM_VERSION else None
 
-    async def with_log_time_expiry(self, send: Callable[[int], Awaitable[T]]) -> T:
+    async def with_log_time_expiry[T](self, send: Callable[[int], Awaitable[T]]) -> T:
         """Sends a request with an expiry, and resends it once if it is rejected for clock skew."""
         try:
             return await send(self.log_clock.now_ms() + OPERATION_LIFETIME_MS)

@@ -7,12 +7,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from .clocks import monotonic
 from .watchdog import Watchdog
-
-T = TypeVar("T")
 
 #: The slowest link that timeouts allow for in advance: 512 kbit/s.
 SLOW_LINK_BYTES_PER_SECOND = 64_000
@@ -34,7 +31,7 @@ class TransferClock:
         self.stopped_seconds += now - max(since, self._stopped_until)
         self._stopped_until = now
 
-    async def wait_for(
+    async def wait_for[T](
         self, work: Awaitable[T], seconds: float, now: Callable[[], float] = monotonic
     ) -> T:
         """:raises TimeoutError: after `seconds` by `now`, without the time of transfers"""

@@ -13,11 +13,9 @@ import weakref
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from contextvars import ContextVar
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from ..errors import TaskmeshError, UnavailableError, is_temporary, sources_of
-
-T = TypeVar("T")
 
 logger = logging.getLogger("taskmesh")
 
@@ -129,7 +127,7 @@ def waits_out_outages() -> bool:
     return writer is not None and writer.is_workflow and not writer.has_finished
 
 
-async def until_available(call: Callable[[], Awaitable[T]]) -> T:
+async def until_available[T](call: Callable[[], Awaitable[T]]) -> T:
     """For a call that adds no data."""
     while True:
         try:
@@ -139,7 +137,7 @@ async def until_available(call: Callable[[], Awaitable[T]]) -> T:
                 raise
 
 
-async def until_admitted(
+async def until_admitted[T](
     send: Callable[[bool], Awaitable[T]], is_child: bool = False, is_idempotent: bool = True
 ) -> T:
     """:param send: learns whether an earlier try may have been applied. It must call `name_writer`,

@@ -243,7 +243,7 @@ async def run_coroutine(
         try:
             async with task.app._coroutine_scope():
                 return {"result": await call_handler(task, current, Mode.ASYNC)}
-        except (KeyboardInterrupt, GeneratorExit):
+        except KeyboardInterrupt, GeneratorExit:
             raise
         except BaseException as error:
             return outcome_of_run(scope, current, error)

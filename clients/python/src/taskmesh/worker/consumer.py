@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from ..client.app import FALLBACK, App
 from ..errors import TaskmeshError, is_temporary
@@ -30,8 +30,6 @@ from .attempt import Attempt, Outcome, failure
 from .runners import MAX_CONCURRENCY, LoopRunner
 from .session import FINAL_REPORTS_TIMEOUT_SECONDS
 from .worker import GIL_SWITCH_INTERVAL_SECONDS, Worker
-
-T = TypeVar("T")
 
 #: With the attempt's fence, the name of the step that forbids a redelivery.
 FINAL_STEP = "taskmesh:final:"
@@ -385,7 +383,7 @@ class _Relay(Worker):
             return True
         return False
 
-    async def _retrying(self, attempt: Attempt, call: Callable[[], Awaitable[T]]) -> T:
+    async def _retrying[T](self, attempt: Attempt, call: Callable[[], Awaitable[T]]) -> T:
         while True:
             try:
                 return await call()

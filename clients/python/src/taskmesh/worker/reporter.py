@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from ..gen.worker_service_pb2 import (
     TaskLog,
@@ -17,8 +17,6 @@ from ..gen.worker_service_pb2 import (
 from .attempt import Attempt
 from .node_stream import NodeStream
 from .report_window import ReportWindow
-
-T = TypeVar("T", TaskLog, TaskProgress, TaskReport)
 
 #: Small, so that a stream that a proxy resets still delivers some. A larger item is sent alone.
 MAX_MESSAGE_BYTES = 65_536
@@ -97,7 +95,7 @@ class Reporter:
             self._stream.send(logs=TaskLogs(tasks=log_batch))
 
 
-def in_batches(items: Iterable[T]) -> Iterator[list[T]]:
+def in_batches[T: (TaskLog, TaskProgress, TaskReport)](items: Iterable[T]) -> Iterator[list[T]]:
     """Splits the items into groups that each fit in one message."""
     batch: list[T] = []
     size = 0

@@ -21,7 +21,7 @@ class BrokerSource(Source):
         queue.declare()
         return int(queue.queue_declare().message_count)
 
-    def offers(self, queue: str) -> Generator[Offer, None, None]:
+    def offers(self, queue: str) -> Generator[Offer]:
         while (message := self._queues[queue].get(no_ack=False)) is not None:
             if self._wants(message):
                 yield Offer(message, partial(self._settle, message))

@@ -58,7 +58,7 @@ class MeshSource(Source):
         name = self._broker.name_of(queue.name)
         return sum(backlog.count(self._app.store, name, state) for state in WAITING)
 
-    def offers(self, queue: str) -> Generator[Offer, None, None]:
+    def offers(self, queue: str) -> Generator[Offer]:
         states = [TASK_STATE_PENDING, TASK_STATE_DELAYED]
         if self._removes and queue not in self._resumed:
             self._resumed.add(queue)

@@ -39,14 +39,14 @@ class RedisSource(Source):
         self._return_held(queue.name)
         return int(channel._size(queue.name))
 
-    def offers(self, queue: str) -> Generator[Offer, None, None]:
+    def offers(self, queue: str) -> Generator[Offer]:
         # As a worker does, recover the messages of workers that were killed.
         self._channel.qos.restore_visible(num=RESTORED_PER_ROUND, interval=1)
         for key in self._lists[queue]:
             while (text := self._redis.rpoplpush(key, key + HOLDING_SUFFIX)) is not None:
                 try:
                     message = self._channel.Message(loads(text), self._channel)
-                except (AttributeError, KeyError, TypeError, ValueError):
+                except AttributeError, KeyError, TypeError, ValueError:
                     continue
                 if self._wants(message):
                     yield Offer(message, partial(self._settle, key, text))

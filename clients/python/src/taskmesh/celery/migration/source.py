@@ -38,7 +38,7 @@ class Source(ABC):
         """Prepares to read a kombu queue, and returns about how many messages it has."""
 
     @abstractmethod
-    def offers(self, queue: str) -> Generator[Offer, None, None]:
+    def offers(self, queue: str) -> Generator[Offer]:
         """The available messages that have not been offered before."""
 
     @abstractmethod
