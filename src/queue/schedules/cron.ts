@@ -126,12 +126,7 @@ function parseExpression(cron: string): Expression {
 }
 
 function invalidCron(cause: unknown): QueueError {
-  const reason = (cause instanceof Error ? cause.message : "")
-    .replace(/^CronPattern: /, "")
-    // Croner reports days and months counted from zero.
-    .replace(/(?<=Invalid value for (?:day|month|nearestWeekdays): )-?\d+/, (index) =>
-      String(Number(index) + 1),
-    );
+  const reason = (cause instanceof Error ? cause.message : "").replace(/^CronPattern: /, "");
   return new QueueError(
     "invalid_field",
     'cron must have five fields, or six with seconds first, such as "*/5 9-17 * * 1-5" or ' +
