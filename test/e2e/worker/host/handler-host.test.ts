@@ -31,7 +31,7 @@ export default {
     ctx.progress(1);
     await later(50);
     const kept = [];
-    for (;;) kept.push(new Array(1_000).fill({}));
+    for (;;) kept.push(Array.from({ length: 1_000 }, () => ({})));
   },
   swells: async () => { await later(1); const one = []; for (;;) one.push(1); },
   prints: () => { console.log("to the log"); console.error("as well"); for (let n = 0; n < 5_000; n += 1) console.log(n); },

@@ -40,7 +40,7 @@ export default {
   broken: thread(() => { throw new RangeError("too far"); }),
   final: thread(() => { throw Object.assign(new Error("no use"), { name: "NonRetryableError" }); }),
   exits: thread((task, { log }) => { log.warn("last words"); process.exit(3); }),
-  hungry: thread(() => { const kept = []; for (;;) kept.push(new Array(1_000).fill({})); }),
+  hungry: thread(() => { const kept = []; for (;;) kept.push(Array.from({ length: 1_000 }, () => ({}))); }),
   "throws later": thread(() => { setTimeout(() => { throw new Error("left behind"); }, 500); }),
   kills: thread(() => process.kill(process.pid)),
   "changes timers": thread(() => {
