@@ -28,9 +28,8 @@ async function serve(hasWorkflows, intervalMs) {
     if (hasWorkflows) {
       await ctx.step("reserve", () => data.id);
       await ctx.sleep("pause", 100);
-      await ctx.step("charge", () => {
-        if (attempt === 1) throw new Error("transient");
-      });
+      if (attempt === 1) throw new Error("transient");
+      await ctx.step("charge", () => data.id);
     }
     record("native", "finished", data);
   };
