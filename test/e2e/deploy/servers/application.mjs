@@ -1,7 +1,7 @@
 // A native and a BullMQ application on default settings, which record their calls in a journal.
 // Usage: application.mjs workflows INTERVAL_MS | plain INTERVAL_MS | flood COUNT
 import { randomUUID } from "node:crypto";
-import { appendFileSync } from "node:fs";
+import { appendFileSync, existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, setDefaultBackendFactory, Worker } from "bullmq";
 import { taskmeshBackend } from "taskmesh/bullmq";
@@ -25,10 +25,11 @@ function record(kind, event, { id, sentAtMs }, error) {
 /** With workflows, every task is delayed and fails once, and native ones have steps and a key. */
 async function serve(hasWorkflows, intervalMs) {
   const order = async ({ data, attempt }, ctx) => {
-    if (hasWorkflows) {
+    if (hasWorkflows && attempt === 1) throw new Error("transient");
+    // This SDK's steps would wait until a mesh of the previous release has been upgraded.
+    if (hasWorkflows && !existsSync(`${process.env.JOURNAL}.without-steps`)) {
       await ctx.step("reserve", () => data.id);
       await ctx.sleep("pause", 100);
-      if (attempt === 1) throw new Error("transient");
       await ctx.step("charge", () => data.id);
     }
     record("native", "finished", data);
