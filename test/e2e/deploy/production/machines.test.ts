@@ -14,6 +14,7 @@ const machines: Platform = {
   async install() {
     const release = await buildRelease(LATEST_RELEASE);
     await servers.bootstrap(path.join(release, "src/bootstrap/taskmesh.mjs"));
+    servers.journal.allowSteps(false);
     const file = path.join(servers.adminFolder, "../application/connection-string.txt");
     return readFileSync(file, "utf8").trim();
   },
@@ -23,6 +24,7 @@ const machines: Platform = {
       servers.start(host);
       await servers.waitUntilReady();
     }
+    servers.journal.allowSteps(true);
   },
   async loseMachine() {
     const host = await servers.concentrate();

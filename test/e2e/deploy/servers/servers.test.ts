@@ -1,7 +1,7 @@
 // Follows the deployment guide on three machines of the previous release, upgrades them, and injects faults while
 // applications run. Each test continues with the mesh that the previous one left.
 import { X509Certificate } from "node:crypto";
-import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { describe, expect, test } from "vitest";
 import { waitFor } from "../../../support/wait-for.js";
@@ -21,9 +21,6 @@ const TORTURE_FAULTS = ["hung-fsync:leader", "cut:leader-primary", "unplugged:bo
 const { servers, startApplications, waitForNewWork, expectNothingLost, expectFullService } =
   serverTests(hasHistory ? "" : "requires the git history");
 
-/** While this file exists, the native application makes no steps. */
-const withoutSteps = (): string => `${servers.journal.file}.without-steps`;
-
 /** Every file of a machine's folder, except its data. */
 function filesOf(host: string): Record<string, string> {
   const folder = servers.folderOf(host);
@@ -42,7 +39,7 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
     // The folders of release 0.4 have this setting.
     const settings = { "redis.announce": "names" };
     await servers.bootstrap(path.join(release, "src/bootstrap/taskmesh.mjs"), settings);
-    writeFileSync(withoutSteps(), "");
+    servers.journal.allowSteps(false);
     startApplications();
     await expectFullService();
   });
@@ -55,7 +52,7 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
       await servers.waitUntilReady();
       await waitForNewWork();
     }
-    rmSync(withoutSteps());
+    servers.journal.allowSteps(true);
     await servers.waitUntilTolerant();
     await expectFullService();
     expect(HOSTS.map(filesOf)).toEqual(folders);
