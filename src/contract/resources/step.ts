@@ -50,7 +50,7 @@ const undoName = {
   [Reversal.UNRECOGNIZED]: "unknown",
 } as const;
 
-export const STEP = table<Step, "reversal">()({
+export const STEP = table<Step, "reversal" | "unused">()({
   name: text.example("charge"),
   kind: enumeration(kindName, ["run", "sleep", "event"]),
   status: enumeration(statusName, [
@@ -99,7 +99,7 @@ const UNDONE = table<UndoneStep>()({
   at: time.from((step) => step.atMs),
 });
 
-export const STEP_PAGE = table<ListTaskStepsResponse, "unopened" | "suspendedFence">()({
+export const STEP_PAGE = table<ListTaskStepsResponse, "unopened" | "suspendedFence" | "notices">()({
   steps: list(STEP),
   failures: list(STEP_FAILURE).describe("The failed tries of steps.").optional(),
   undone: list(UNDONE)

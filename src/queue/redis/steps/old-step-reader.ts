@@ -57,6 +57,7 @@ export async function readOldSteps(
     suspendedFence: asNumber(suspendedFence),
     hasFacts: hasFacts === true,
     page: {
+      notices: [],
       steps: stored.map(({ step }, at) => ({ ...step, value: values[at] || undefined })),
       unopened,
       nextCursor: next === 0 ? "" : String(asNumber(next)),

@@ -1,7 +1,7 @@
 -- A task whose steps have undos runs once more before it becomes dead or cancelled. Its ROLLBACK option tracks
 -- that for the mesh, and facts in its journal tell its worker. The two always change together.
 --- @uses family.lua: old_steps, rollbacks
---- @uses options.lua: options_of, remove_from_wait_indexes, rollback_phase, set_options
+--- @uses options.lua: options_of, remove_from_wait_indexes, set_options
 --- @uses outcome.lua: resume
 --- @uses steps.lua: steps
 --- @uses working-set.lua: tasks, touch
