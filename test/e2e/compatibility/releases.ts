@@ -30,7 +30,7 @@ export const BUILD_TIMEOUT_MS = 600_000;
 // Outside the checkout, so that a release cannot resolve the checkout's node_modules.
 const CACHE_FOLDER = path.join(homedir(), ".cache/taskmesh-test-releases");
 
-/** The build requirements of every released Python SDK. */
+/** They build every released Python SDK, whose own pin of grpcio-tools has no wheel for Python 3.15. */
 const PYTHON_BUILD_PACKAGES = ["hatchling>=1.27", "grpcio-tools==1.86.1"];
 
 const run = (cwd: string, program: string, ...args: string[]) =>
