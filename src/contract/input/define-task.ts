@@ -8,6 +8,7 @@ import {
   type Debounce,
   KeyScope,
   OnDependencyFailure,
+  OnParentFailure,
   type TaskDefinition,
   type TaskRetention,
 } from "../../gen/mesh/v1/task.js";
@@ -138,6 +139,11 @@ export function defineTask(
     countedByQueue: undefined,
     matchedId: undefined,
     origin: checkedOrigin(request),
+    onDead: request.onDead && checkType(request.onDead.type, "onDead"),
+    alert: undefined,
+    alertFor: undefined,
+    onParentFailure: checkedOnParentFailure(request),
+    boundTo: undefined,
     metadata: checkedMetadata(request.metadata),
     payloadHidden: undefined,
   } satisfies Complete<TaskDefinition>;
@@ -320,6 +326,18 @@ function checkedOnDependencyFailure(
   return OnDependencyFailure.UNSPECIFIED;
 }
 
+/** A type's default also reaches its tasks that have no parent, so those ignore it. */
+function checkedOnParentFailure({
+  onParentFailure: policy,
+  parent,
+  detached,
+}: SubmitTaskRequest): OnParentFailure | undefined {
+  if (!policy || policy === OnParentFailure.RUN) return undefined;
+  const rule = "is not a valid mesh.v1.OnParentFailure";
+  requireThat(policy === OnParentFailure.CANCEL, "onParentFailure", rule);
+  return parent === "" || detached === true ? undefined : policy;
+}
+
 /** Truncates client text for an error message. */
 function truncate(text: string): string {
   return text.length <= MAX_SHOWN_LENGTH ? text : `${text.slice(0, MAX_SHOWN_LENGTH)}…`;
@@ -359,9 +377,10 @@ function resolveRunAtMs(
 }
 
 /** @throws QueueError "invalid_field" */
-export function checkType(type: string): void {
-  requireThat(type.length > 0 && type.length <= LIMITS.typeLength, "type", TYPE_LENGTH_RULE);
-  requireThat(isPlain(type), "type", PLAIN_RULE);
+export function checkType(type: string, field = "type"): string {
+  requireThat(type.length > 0 && type.length <= LIMITS.typeLength, field, TYPE_LENGTH_RULE);
+  requireThat(isPlain(type), field, PLAIN_RULE);
+  return type;
 }
 
 function checkedBackoff(requested: Backoff | undefined, fallback: Backoff): Backoff {

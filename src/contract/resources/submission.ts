@@ -1,5 +1,10 @@
 // The options of a submission, and their encoding for HTTP, the SDK and handlers alike.
-import { KeyScope, OnDependencyFailure } from "../../gen/mesh/v1/task.js";
+import {
+  KeyScope,
+  OnDependencyFailure,
+  OnParentFailure,
+  TypeDefaults,
+} from "../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
 import { PRIORITY_BY_WORD } from "../input/request-limits.js";
 import type { Complete } from "./fields.js";
@@ -56,6 +61,22 @@ export interface TaskOptions {
   readonly concurrencyKey?: string | undefined;
   /** Up to 16 string key-value pairs, stored with the task and passed to its handler. */
   readonly metadata?: Readonly<Record<string, string>> | undefined;
+  /** The type of a task to submit whenever this one dies. Its data is a {@link DeadTask}. */
+  readonly onDead?: string | undefined;
+  /**
+   * For a child: what to do if its parent dies or is cancelled first. A retry of the parent continues a child that was
+   * cancelled. Default `run`.
+   */
+  readonly onParentFailure?: "cancel" | "run" | undefined;
+}
+
+/** The data of the task that `onDead` submits. */
+export interface DeadTask {
+  readonly id: string;
+  readonly type: string;
+  readonly queue: string;
+  readonly concurrencyKey: string | null;
+  readonly error: { readonly name: string; readonly message: string };
 }
 
 /** Options for a task that is submitted directly rather than by a schedule. */
@@ -94,6 +115,11 @@ export const DEPENDENCY_POLICIES = {
   run: OnDependencyFailure.RUN,
 } as const;
 
+export const PARENT_POLICIES = {
+  cancel: OnParentFailure.CANCEL,
+  run: OnParentFailure.RUN,
+} as const;
+
 export const KEY_SCOPES = {
   mesh: KeyScope.MESH,
   queue: KeyScope.QUEUE,
@@ -119,6 +145,7 @@ type Nullable<Value> = {
 /** Encodes validated options as a request without an id. The node applies the defaults. */
 export function submitRequest(options: SharedOptions, resolved: Resolved): SubmitTaskRequest {
   const { priority, onDependencyFailure, debounce, retention, keyScope } = options;
+  const { onDead, onParentFailure } = options;
   return {
     type: resolved.type,
     data: resolved.data,
@@ -152,6 +179,8 @@ export function submitRequest(options: SharedOptions, resolved: Resolved): Submi
     onDependencyFailure: onDependencyFailure
       ? DEPENDENCY_POLICIES[onDependencyFailure]
       : OnDependencyFailure.UNSPECIFIED,
+    onDead: onDead ? { ...TypeDefaults.decode(new Uint8Array()), type: onDead } : undefined,
+    onParentFailure: onParentFailure ? PARENT_POLICIES[onParentFailure] : undefined,
     parent: "",
     parentFence: undefined,
     requiresParentAttempt: undefined,

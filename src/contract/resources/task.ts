@@ -11,6 +11,7 @@ import {
   type Job,
   KeyScope,
   OnDependencyFailure,
+  type OnParentFailure,
   type Task,
   type TaskDefinition,
   type TaskError,
@@ -237,6 +238,10 @@ const KEY_SCOPE = literal("type", "queue", "mesh")
     },
   );
 
+const ON_DEAD = text
+  .describe("The type of the task that is submitted when this one dies.")
+  .optional();
+
 /** Why a task is scheduled. */
 export const WAIT_REASONS = [
   "delay",
@@ -264,7 +269,7 @@ const JOB = table<Job, "exhausted">()({
   data: payload.describe("Without the envelope. For Celery: `args` and `kwargs`."),
 });
 
-export const TASK = table<Task, "unopened" | "hasUndos">()({
+export const TASK = table<Task, "unopened" | "hasUndos" | "alertFor">()({
   id: taskId,
   type: text.example("process"),
   data: payload.example("Hello World"),
@@ -309,6 +314,11 @@ export const TASK = table<Task, "unopened" | "hasUndos">()({
       task.after.length === 0 && task.debounce === undefined ? task.after : task.waitsFor,
     ),
   keyScope: KEY_SCOPE,
+  onDead: ON_DEAD,
+  onParentFailure: literal("cancel")
+    .describe("Set if the task is cancelled when its parent dies or is cancelled.")
+    .via<OnParentFailure>(() => "cancel")
+    .optional(),
   externalId: text.describe("The ID of the BullMQ or Celery job.").optional(),
   job: JOB.describe("Set for a BullMQ or Celery job.").optional(),
   waitingFor: WAITING_FOR,
@@ -387,6 +397,8 @@ type NotSchedulable =
   | "countedByQueue"
   | "matchedId"
   | "onDependencyFailure"
+  | "onParentFailure"
+  | "boundTo"
   | "parent"
   | "origin"
   | "joinsParent"
@@ -398,7 +410,10 @@ type NotSchedulable =
   | "holdsDependencies";
 
 /** The task that a schedule submits. */
-export const TASK_TEMPLATE = table<TaskDefinition, SetPerOccurrence | NotSchedulable>()({
+export const TASK_TEMPLATE = table<
+  TaskDefinition,
+  SetPerOccurrence | NotSchedulable | "alert" | "alertFor"
+>()({
   type: text.example("process"),
   data: payload.example("report").from((task) => payloadText(task.data)),
   payloadHidden,
@@ -412,6 +427,7 @@ export const TASK_TEMPLATE = table<TaskDefinition, SetPerOccurrence | NotSchedul
   concurrencyKey: textOrNull,
   uniqueKey: textOrNull,
   keyScope: KEY_SCOPE,
+  onDead: ON_DEAD,
   retention: RETENTION,
   metadata: textMap,
 });
@@ -578,6 +594,8 @@ function canUseCachedJson(task: Task): boolean {
     task.idempotencyKey === "" &&
     task.uniqueKey === "" &&
     task.keyScope === undefined &&
+    task.onDead === undefined &&
+    task.onParentFailure === undefined &&
     task.externalId === undefined &&
     task.job === undefined &&
     task.debounce === undefined &&

@@ -45,6 +45,8 @@ const DEFAULTABLE_OPTIONS = Object.keys({
   retention: true,
   concurrencyKey: true,
   metadata: true,
+  onDead: true,
+  onParentFailure: true,
 } satisfies Record<keyof TaskOptions, true>);
 
 /** Declares a task type checked only at compile time: `task<{ to: string }>({ queue: "mail" })`. */

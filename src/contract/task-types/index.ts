@@ -15,6 +15,7 @@ export {
 export type {
   Backoff,
   ChildOptions,
+  DeadTask,
   Debounce,
   Retention,
   SubmitOptions,

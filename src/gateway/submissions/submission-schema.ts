@@ -66,6 +66,9 @@ export const retention = z.strictObject({
 
 const METADATA_RULE = `must have at most ${MAX.metadata} keys`;
 
+/** Only a handler submits children. */
+type ChildOption = "onParentFailure";
+
 /** The fields of every task, including a schedule's. */
 export const taskTemplate = z.strictObject({
   type: plainText(MAX.typeLength).describe("A task type that a worker has declared."),
@@ -109,7 +112,10 @@ export const taskTemplate = z.strictObject({
       "A tenant or account. Keys take turns, and the queue's `perKey` limits apply to each.",
     )
     .nullish(),
-} satisfies Record<keyof TaskOptions | "type" | "data", z.ZodType>);
+  onDead: plainText(MAX.typeLength)
+    .describe("The type of a task to submit whenever this one dies.")
+    .nullish(),
+} satisfies Record<Exclude<keyof TaskOptions, ChildOption> | "type" | "data", z.ZodType>);
 
 /** HTTP carries the trace context in headers. */
 type DirectOption = Exclude<keyof SubmitOptions, keyof TaskOptions | "traceparent" | "tracestate">;

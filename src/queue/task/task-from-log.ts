@@ -59,6 +59,9 @@ export function assembleTask(definition: TaskDefinition, state: TaskState): Task
     debounce: definition.debounce,
     retention: definition.retention,
     keyScope: definition.keyScope,
+    onDead: definition.onDead,
+    onParentFailure: definition.onParentFailure,
+    alertFor: definition.alertFor,
   } satisfies Complete<
     Omit<Task, "job" | "unopened" | "payloadHidden" | "valuesOmitted" | "revision">
   >;
@@ -130,6 +133,8 @@ export function hasSameSharedFields(first: TaskDefinition, second: TaskDefinitio
     first.after.length === 0 &&
     second.after.length === 0 &&
     first.keyScope === second.keyScope &&
+    first.onDead === second.onDead &&
+    first.onParentFailure === second.onParentFailure &&
     first.debounce === second.debounce &&
     first.retention?.completedMs === second.retention?.completedMs &&
     first.retention?.deadMs === second.retention?.deadMs &&

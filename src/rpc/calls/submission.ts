@@ -1,9 +1,11 @@
 // Converts an application's submission to its wire format. Values that cannot be encoded are rejected here,
 // because other submissions share the call. The node validates everything else and reports the field.
 import { stringifyField } from "../../contract/input/json-text.js";
+import { defaultsOf } from "../../contract/input/type-defaults.js";
 import {
   DEPENDENCY_POLICIES,
   KEY_SCOPES,
+  PARENT_POLICIES,
   submitRequest,
 } from "../../contract/resources/submission.js";
 import { BackoffType } from "../../gen/mesh/v1/task.js";
@@ -76,6 +78,8 @@ export const SUBMIT_RULES: Rules<SubmitOptions> = {
       isObject(value) && !(Symbol.iterator in value) && Object.values(value).every(isString),
     'must be a plain object of strings, such as { order: "1042" }',
   ],
+  onDead: [(value) => isString(value) && value !== "", "must be the name of a task type"],
+  onParentFailure: [isOneOf(PARENT_POLICIES), 'must be "cancel" or "run"'],
   after: STRINGS,
   onDependencyFailure: [isOneOf(DEPENDENCY_POLICIES), 'must be "cancel" or "run"'],
   traceparent: STRING,
@@ -132,7 +136,19 @@ export function submissionOf(
     request.acceptsUnknownType = true;
     if (request.queue === types?.[type]?.defaults?.queue) request.declaresQueue = true;
   }
-  return request;
+  return withAlertDefinition(request, types);
+}
+
+/** Adds the application's definition of the `onDead` type, which the mesh lacks until a worker has declared it. */
+function withAlertDefinition(
+  request: SubmitTaskRequest,
+  types: TaskTypes | undefined,
+): SubmitTaskRequest {
+  const type = request.onDead?.type;
+  if (type === undefined || !isDefined(types, type)) return request;
+  const options = { ...types?.[type]?.defaults, onDead: undefined, metadata: undefined };
+  const onDead = { ...defaultsOf(submissionOf(type, "", options)), fromClient: true };
+  return { ...request, onDead };
 }
 
 /**

@@ -110,6 +110,10 @@ export class TypeDeclarations {
       concurrencyKey: request.concurrencyKey ?? defaults.concurrencyKey,
       retention: request.retention ?? defaults.retention,
       metadata: Object.keys(request.metadata).length > 0 ? request.metadata : defaults.metadata,
+      // A worker with a scoped token may not submit into other queues by declaring an alert.
+      onDead:
+        request.onDead ?? (defaults.onDead && { ...defaults.onDead, within: defaults.within }),
+      onParentFailure: request.onParentFailure ?? defaults.onParentFailure,
     };
   }
 
