@@ -25,7 +25,7 @@ import { asArray, asBytes, asText, readPacked } from "./records/message-pack.js"
 import { FamilyReader } from "./family-reader.js";
 import { listedTasksByScopedKey } from "./listed-key-reader.js";
 import { lookUpValues, readAll, readAtIndex, readOne } from "./checked-reads.js";
-import { decodeRunState, definitionOf } from "./records/run-state.js";
+import { decodeRunState, definitionOf, keyReleaseOf } from "./records/run-state.js";
 import { RedisScript } from "./script.js";
 import {
   type IdPage,
@@ -235,7 +235,8 @@ export class TaskReader extends TaskSearch {
     const args = keys.flatMap(({ queue, key }) => [queue, key]);
     return (await keyHeadsScript.call<Buffer[]>(this, args)).map((bytes) => {
       const state = decodeRunState(bytes);
-      return { task: pendingTask(state), isPending: state.status === TaskStatus.PENDING };
+      const isPending = state.status === TaskStatus.PENDING;
+      return { task: pendingTask(state), isPending, releasedBy: keyReleaseOf(state) };
     });
   }
 

@@ -44,10 +44,15 @@ export interface LinePage {
   readonly scanned: readonly FlowPage[];
 }
 
+/** The command that frees the ordered key of a dead task without running it. One that others need cannot be deleted. */
+export type KeyRelease = "delete" | "cancel";
+
 /** The task that all others of an ordered key wait for. */
 export interface KeyHead {
   readonly task: StoredPendingTask;
   readonly isPending: boolean;
+  /** Present if the task is dead. */
+  readonly releasedBy?: KeyRelease | undefined;
 }
 
 export function keyOf(task: Pick<StoredPendingTask, "concurrencyKey">): string {

@@ -4,6 +4,7 @@ import {
   AttemptOutcome,
   type Backoff,
   type TaskDefinition,
+  type TaskIds,
   type TaskStatus,
 } from "../../gen/mesh/v1/task.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
@@ -37,6 +38,8 @@ export interface StoredPendingTask {
   readonly mutable?: true | undefined;
   /** See `Assignment.rollbackStatus`. */
   readonly rollbackStatus?: TaskStatus | undefined;
+  /** See `TaskDefinition.boundTo`. It also names the task itself while that is unswept. */
+  readonly boundTo?: TaskIds | undefined;
   readonly runAtMs: number;
   /** Milliseconds since the epoch; 0 for none. */
   readonly deadlineAtMs: number;
@@ -91,6 +94,7 @@ export function pendingFromDefinition(task: TaskDefinition, sequence: number): P
     resumed: undefined,
     mutable: undefined,
     rollbackStatus: undefined,
+    boundTo: task.boundTo,
     runAtMs: task.runAtMs,
     deadlineAtMs: deadlineAtMs(task),
   };
@@ -129,6 +133,7 @@ export function pendingFromRelease(
     resumed: resumed || undefined,
     mutable: mutable || undefined,
     rollbackStatus: assignment.rollbackStatus,
+    boundTo: assignment.boundTo,
     runAtMs: assignment.runAtMs,
     deadlineAtMs: assignment.deadlineAtMs,
   };

@@ -6,6 +6,7 @@ import { AttemptOutcome, type Task, TaskStatus } from "../../gen/mesh/v1/task.js
 import type { BalancerPolicy } from "../balancing/policy.js";
 import type { QueueGates } from "../controls/queue-gates.js";
 import { MAX_RATE_LIMITED_KEYS } from "../state/key-rates.js";
+import type { KeyRelease } from "../task/backlog-query.js";
 import { nodeReasons, type NodeAvailability } from "./node-reasons.js";
 import { listText, reason, timeText } from "./reason.js";
 
@@ -41,6 +42,8 @@ export interface WaitContext {
   readonly ahead: number | undefined;
   /** The oldest unfinished task with its concurrency key, if known. */
   readonly keyHeadId?: string | undefined;
+  /** Present if that task is dead. */
+  readonly keyRelease?: KeyRelease | undefined;
   /** Reading that task failed. The leader may not know yet that Redis is damaged. */
   readonly isKeyHeadUnknown?: boolean;
 }
@@ -119,7 +122,10 @@ export class WaitReasons {
     return [reason("key_concurrency", message, { count: 1, limit: 1 })];
   }
 
-  #keyReasons({ id, queue, concurrencyKey: key }: Task, { keyHeadId = id }: WaitContext): Reason[] {
+  #keyReasons(
+    { id, queue, concurrencyKey: key }: Task,
+    { keyHeadId = id, keyRelease }: WaitContext,
+  ): Reason[] {
     if (key === undefined) return [];
     const { gates, now } = this.#parts;
     const { running, concurrency, nextStartMs, isRateTableFull } = gates.keyUsageOf(
@@ -128,7 +134,11 @@ export class WaitReasons {
       now(),
     );
     const reasons: Reason[] = [];
-    if (gates.isOrdered(queue) && keyHeadId !== id) {
+    if (gates.isOrdered(queue) && keyRelease !== undefined) {
+      const message = `its key ${key} is ordered, and the earlier task ${keyHeadId} is dead: retry that task, or skip it with taskmesh ${keyRelease} ${keyHeadId}`;
+      const command = `taskmesh retry ${keyHeadId}`;
+      reasons.push(reason("key_blocked", message, { taskIds: [keyHeadId], command }));
+    } else if (gates.isOrdered(queue) && keyHeadId !== id) {
       const message = `its key ${key} is ordered, and the earlier task ${keyHeadId} has not finished`;
       reasons.push(reason("key_order", message, { taskIds: [keyHeadId] }));
     } else if (concurrency > 0 && running >= concurrency) {

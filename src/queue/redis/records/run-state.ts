@@ -10,6 +10,7 @@ import {
   OnDependencyFailure,
 } from "../../../gen/mesh/v1/task.js";
 import { deadlineAtMs, uniqueKeyOf } from "../../state/definition-rules.js";
+import type { KeyRelease } from "../../task/backlog-query.js";
 import { parseLaneName } from "../keys.js";
 import { expanded, isAbbreviated } from "./abbreviation.js";
 import {
@@ -163,6 +164,12 @@ export function hasStopped({ status, error, options }: RunState): boolean {
   return isStopped(status, error?.name, options);
 }
 
+/** Undefined unless the task is dead and holds its ordered key. */
+export function keyReleaseOf({ options }: RunState): KeyRelease | undefined {
+  if (options.holdsKey !== true) return undefined;
+  return options.holder === undefined ? "delete" : "cancel";
+}
+
 export function listingOf(stored: Packed): Listing {
   const fields = asArray(stored);
   const parentage = fields[LISTING.PARENTAGE];
@@ -271,6 +278,10 @@ export interface TaskOptions {
   readonly rollback?: Rollback | undefined;
   /** A step has an undo, and no rollback has started. */
   readonly hasUndos?: true | undefined;
+  /** The task is dead, and blocks its ordered key. */
+  readonly holdsKey?: boolean;
+  /** It has failed or was retried, and its bound children have yet to follow. */
+  readonly isUnswept?: boolean;
   /** The kind of relative that can keep the task from being removed. See `is_held` in options.lua. */
   readonly holder?: "unfinished" | "parent" | "failed-dependent" | undefined;
 }
