@@ -17,6 +17,8 @@ export const MAX_WORKER_SLOTS = 1_024;
 export const MAX_WORKER_TYPES = 1_000;
 /** Maximum attempts that a worker can claim to hold, either running or with a report in flight. */
 export const MAX_HELD_ATTEMPTS = 4 * MAX_WORKER_SLOTS;
+/** Limits on a batch type's `size` and `waitMs`, and on its size multiplied by the worker's slots. */
+export const BATCH_LIMITS = { size: 1_000, waitMs: 60_000, tasks: 10_000 } as const;
 /** Maximum queues that a worker can list. */
 export const MAX_WORKER_QUEUES = 100;
 
@@ -74,6 +76,8 @@ export const LEASE_REVOKED = "the leader did not hear of the node";
 export const UNSTARTED = "unstarted";
 /** The hand-back reason of a task whose write was rejected with `WRITER_FIELD`. The leader delays the task. */
 export const REDIS_FULL = "Redis is full";
+/** The cause that the leader records for the tasks of a batch that failed as a whole. */
+export const BATCH_FAILED = "its batch failed";
 /** The field of an "overloaded" error if running attempts have used up the reserve of a full Redis. */
 export const WRITER_FIELD = "writer";
 /** How long such a write waits before it is sent again. */
@@ -116,6 +120,29 @@ export const KEY_HOLD_MS = 30_000;
 /** Whether the task was assigned ahead of a free slot. It may have started since. */
 export function isPrefetched({ assignment }: RunningTask): boolean {
   return assignment.behindSlots !== undefined;
+}
+
+/** Most losses have nothing to do with the task, so the first one leaves it in batches. */
+export const LOSSES_TO_RUN_ALONE = 2;
+
+type Losses = Pick<Assignment, "losses" | "lapses">;
+
+export function lossCountOf({ losses, lapses }: Losses): number {
+  return losses + lapses;
+}
+
+/**
+ * Whether a task of a batch type has lost a worker although it ran alone. A worker runs one such task at a time,
+ * so the next loss has one suspect.
+ */
+export function isIsolated(task: Losses): boolean {
+  return lossCountOf(task) > LOSSES_TO_RUN_ALONE;
+}
+
+/** The number of slots that the assignments use. The tasks of a batch share one. */
+export function slotCountOf(assignments: readonly Assignment[]): number {
+  if (assignments.every(({ batch }) => batch === undefined)) return assignments.length;
+  return new Set(assignments.map(({ batch, taskId }) => batch?.id ?? taskId)).size;
 }
 
 /** Whether the next task of the same ordered or debounce key must wait for this one's handler. */

@@ -14,7 +14,7 @@ import { definitionOf } from "../../queue/redis/records/run-state.js";
 import { submissionIndex } from "../../queue/state/committed-entry.js";
 import { isRestarting } from "../../queue/why/node-reasons.js";
 import type { WaitContext } from "../../queue/why/wait-reasons.js";
-import { reason } from "../../queue/why/reason.js";
+import { reason, timeText } from "../../queue/why/reason.js";
 import { isTerminal } from "../../contract/resources/task.js";
 import type { TaskReads } from "../api/handlers.js";
 import type { NodeContext } from "../context/node-context.js";
@@ -78,7 +78,9 @@ export class TaskExplainer {
     };
     const { status, queue, type, externalId } = task;
     const ownerProblems =
-      status === TaskStatus.RUNNING ? workerWaitReasons(task.workerId, task.type, leader) : [];
+      status === TaskStatus.RUNNING
+        ? [...this.#batchReasons(id, leader), ...workerWaitReasons(task.workerId, type, leader)]
+        : [];
     const hasFailed = status === TaskStatus.DEAD || status === TaskStatus.CANCELLED;
     const stored = hasFailed ? await unlessUnavailable(redis.reader.getJournal(id)) : undefined;
     const reasons = isWaiting
@@ -96,6 +98,19 @@ export class TaskExplainer {
       redisAppliedIndex: context.redisIndex,
       accepted: await unlessUnavailable(this.#acceptance(id)),
     };
+  }
+
+  #batchReasons(id: string, { workers }: QueueLeader): Reason[] {
+    const batch = this.#node.machine.table.get(id)?.assignment.batch;
+    const open = batch && workers.batches.filling(batch.id, this.#node.now());
+    if (open?.closesAtMs === undefined) return [];
+    const {
+      count,
+      batch: { size: limit },
+      closesAtMs: atMs,
+    } = open;
+    const message = `its batch has ${count} of ${limit} tasks, and starts when it is full or at ${timeText(atMs)}`;
+    return [reason("batch_filling", message, { count, limit, atMs })];
   }
 
   async #rolledBackParent({ id, status, rollback }: Task): Promise<RolledBackParent | undefined> {

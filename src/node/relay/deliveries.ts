@@ -111,6 +111,7 @@ function taskToRun(
     // A listed task is marked as edited if it has variables or children, which its worker must read as well.
     resumed: assignment.resumed ?? (assignment.place === undefined ? undefined : definition.edited),
     ordered: isOrdered ? true : undefined,
+    batch: assignment.batch,
     prefetched: assignment.behindSlots === undefined ? undefined : true,
   });
 }

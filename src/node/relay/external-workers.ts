@@ -228,6 +228,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
       onlyLabel: hello.onlyLabel,
       hasOwnSpans: hello.hasOwnSpans,
       defaults: hello.defaults,
+      batchTypes: hello.batchTypes,
       stalls: 0,
       longestStallMs: 0,
       heldTypes: stuck === "" ? [] : types,

@@ -46,6 +46,7 @@ function sanitizeOutcome(outcome: TaskReport["outcome"]): TaskReport["outcome"] 
       return { $case: "failure", value: sanitizeFailure(outcome.value) };
     // The leader validates it.
     case "suspended":
+    case "batchFailed":
       return outcome;
     case "handedBack":
     case "lost":

@@ -1,6 +1,7 @@
 // The interface of a balancing policy, which chooses a node for each task. The caller first filters the nodes
 // by slots, types and labels.
 import { FALLBACK_TYPE } from "../../contract/worker-protocol.js";
+import type { BatchType } from "../../gen/mesh/v1/batch.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import type { NodeServiceTimes } from "./service-times.js";
 
@@ -57,7 +58,7 @@ export interface BalancerPolicy {
 /** The fields of a worker's hello that affect balancing. */
 export type CandidateHello = Pick<
   WorkerHello,
-  "types" | "heldTypes" | "labels" | "concurrency" | "queues" | "onlyLabel"
+  "types" | "heldTypes" | "labels" | "concurrency" | "queues" | "onlyLabel" | "batchTypes"
 >;
 
 export interface Candidate {
@@ -67,7 +68,7 @@ export interface Candidate {
   readonly isFallbackFor?: ((type: string) => boolean) | undefined;
   /** By type, the queues whose tasks belong to another application. */
   readonly foreignQueues?: ReadonlyMap<string, readonly string[]> | undefined;
-  /** Running tasks, including uncommitted assignments. */
+  /** Running tasks, including uncommitted assignments. A batch counts as one. */
   readonly running: number;
   /** Service time per type, relative to the other nodes. */
   readonly serviceTimes: NodeServiceTimes;
@@ -92,6 +93,11 @@ type HandlerInfo = Pick<Candidate, "hello" | "isFallbackFor">;
 /** Whether a worker has a handler for the type. */
 export function hasHandler({ hello, isFallbackFor }: HandlerInfo, type: string): boolean {
   return hello.types.includes(type) || isFallbackFor?.(type) === true;
+}
+
+/** Undefined if the worker does not run the type in batches. */
+export function batchTypeOf({ hello }: HandlerInfo, type: string): BatchType | undefined {
+  return hello.batchTypes?.items.find((one) => one.type === type);
 }
 
 /** Whether the handler that would run the type cannot start tasks now. */

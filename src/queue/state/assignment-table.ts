@@ -7,7 +7,7 @@ import type {
   LoggedTransaction,
   Release,
 } from "../../gen/mesh/v1/command.js";
-import type { RunningTask, QueueChange } from "../../contract/worker-protocol.js";
+import { type RunningTask, type QueueChange, slotCountOf } from "../../contract/worker-protocol.js";
 import { submissionsOf } from "./definition-rules.js";
 import { endedByCancel, endedByDeadline, endedByReport, newAttempt } from "./assignment-rules.js";
 import { SUPPORTED_VERSION } from "./mesh-version.js";
@@ -45,16 +45,20 @@ export class AssignmentTable {
     const waiting = new Set<RunningTask>();
     for (const nodeId of nodeIds) {
       let tasksAhead = 0;
+      const batchesAhead = new Set<number>();
       for (const running of this.ofNode(nodeId)) {
-        if (tasksAhead >= (running.assignment.behindSlots ?? Infinity)) waiting.add(running);
-        tasksAhead += 1;
+        const { behindSlots = Infinity, batch } = running.assignment;
+        if (tasksAhead + batchesAhead.size >= behindSlots) waiting.add(running);
+        if (batch === undefined) tasksAhead += 1;
+        else batchesAhead.add(batch.id);
       }
     }
     return waiting;
   }
 
   busySlotsOf(nodeId: string): number {
-    return this.countOfNode(nodeId) - this.awaitingSlot([nodeId]).size;
+    const assignments = Array.from(this.ofNode(nodeId), ({ assignment }) => assignment);
+    return slotCountOf(assignments) - this.awaitingSlot([nodeId]).size;
   }
 
   /** Nodes that run at least one task. */

@@ -10,6 +10,8 @@ import {
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import {
   type RunningTask,
+  BATCH_FAILED,
+  isIsolated,
   REDIS_FULL,
   RESTARTED,
   STALLED,
@@ -100,6 +102,8 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
         return release(running, AttemptOutcome.HANDED_BACK, REDIS_FULL, runAtMs);
       }
       return release(running, AttemptOutcome.HANDED_BACK, outcome.value, 0);
+    case "batchFailed":
+      return release(running, AttemptOutcome.HANDED_BACK, BATCH_FAILED, 0);
     case "suspended":
       return endingOfSuspension(running, report, outcome.value, rules);
     case "lost":
@@ -181,7 +185,9 @@ export function endingOfLoss(
   // BullMQ's next worker applies the application's `maxStalledCount` before it runs the job.
   const isBullmq = frameworkOf(running.assignment) === "bullmq";
   const count = losses + lapses;
-  if (isBullmq || (losses < maxLosses && lapses < maxLapses)) {
+  const hasOtherSuspects =
+    running.assignment.batch !== undefined && !isIsolated(running.assignment);
+  if (isBullmq || hasOtherSuspects || (losses < maxLosses && lapses < maxLapses)) {
     const reason = loss === "gone" ? AttemptOutcome.LOST : AttemptOutcome.LAPSED;
     const step = isBullmq ? 1 + Math.ceil((count - 1) / STALLS_PER_DOUBLING) : count;
     const delayMs = lossDelayMs(step, rules.losses);

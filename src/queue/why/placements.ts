@@ -1,5 +1,6 @@
 // Records what the leader saw when it made assignments, to explain why a task runs on its node. Keeps one small
 // record in memory for each recent entry of the current term.
+import { slotCountOf } from "../../contract/worker-protocol.js";
 import type { AssignCommand } from "../../gen/mesh/v1/command.js";
 import type { CandidateHello, SlotOffer, PolicyName } from "../balancing/policy.js";
 import { OldestFirstMap } from "../../platform/collections/oldest-first-map.js";
@@ -55,7 +56,7 @@ export class Placements {
     { assigns, offers }: PlacementDecision,
   ): void {
     const assignedByNode = new Map(
-      assigns.map(({ nodeId, assignments }) => [nodeId, assignments.length]),
+      assigns.map(({ nodeId, assignments }) => [nodeId, slotCountOf(assignments)]),
     );
     const considered = offers.map(({ worker, freeSlots }) => {
       const { id, hello, running, serviceTimes } = worker;
@@ -70,7 +71,7 @@ export class Placements {
         relativeServiceTime: serviceTimes.overall,
       };
     });
-    const assigned = [...assignedByNode.values()].reduce((sum, count) => sum + count, 0);
+    const assigned = assigns.reduce((sum, { assignments }) => sum + assignments.length, 0);
     this.#byIndex.set(index, { index, atMs, policy, assigned, considered });
     this.#consideredCount += considered.length;
     while (this.#byIndex.size > 1 && this.#isFull()) {

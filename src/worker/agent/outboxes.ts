@@ -221,6 +221,7 @@ export function isHandBack({ outcome }: TaskReport): boolean {
 function lengthOf({ taskId, outcome }: TaskReport): number {
   switch (outcome?.$case) {
     case undefined:
+    case "batchFailed":
       return taskId.length;
     case "result":
     case "handedBack":

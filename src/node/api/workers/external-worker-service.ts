@@ -18,6 +18,7 @@ import {
   type FromWorker,
   FALLBACK_TYPE,
   MAX_STREAM_WORKERS,
+  BATCH_LIMITS,
   MAX_WORKER_SLOTS,
   MAX_WORKER_TYPES,
   MAX_HELD_ATTEMPTS,
@@ -245,8 +246,9 @@ function checkWorkerHello(hello: ExternalWorkerHello): void {
   const queuesRule = `must name at most ${MAX_WORKER_QUEUES} queues`;
   requireThat(queues.length <= MAX_WORKER_QUEUES, "hello.queues", queuesRule);
   requireThat(queues.every(isName), "hello.queues", `${NAME_RULE} (each name)`);
-  const heldRule = `must name at most ${MAX_HELD_ATTEMPTS} attempts`;
-  requireThat(held.length <= MAX_HELD_ATTEMPTS, "hello.held", heldRule);
+  checkBatchTypes(hello);
+  const maxHeld = MAX_HELD_ATTEMPTS + (hello.batchTypes === undefined ? 0 : 2 * BATCH_LIMITS.tasks);
+  requireThat(held.length <= maxHeld, "hello.held", `must name at most ${maxHeld} attempts`);
   const isValidText = (text: string): boolean => text.length <= MAX_TEXT_LENGTH && isPlain(text);
   const lengthRule = `must have at most ${MAX_TEXT_LENGTH} characters`;
   requireThat(isValidText(host), "hello.host", lengthRule);
@@ -260,6 +262,19 @@ function checkWorkerHello(hello: ExternalWorkerHello): void {
     "hello.long_lease_ms",
     `must be ${minMs} to ${maxMs}, or 0 for the default`,
   );
+}
+
+function checkBatchTypes({ batchTypes, types, slots }: ExternalWorkerHello): void {
+  const field = "hello.batch_types";
+  const undeclared = new Set(batchTypes && types.filter((type) => type !== FALLBACK_TYPE));
+  const maxSize = Math.min(BATCH_LIMITS.size, Math.floor(BATCH_LIMITS.tasks / slots));
+  for (const { type, size, waitMs } of batchTypes?.items ?? []) {
+    requireThat(undeclared.delete(type), field, "must have at most one item for each named type");
+    const sizeRule = `must have a size of 1 to ${maxSize} with ${slots} slots`;
+    requireThat(size >= 1 && size <= maxSize, field, sizeRule);
+    const waitRule = `must have a wait_ms of at most ${BATCH_LIMITS.waitMs}`;
+    requireThat(waitMs <= BATCH_LIMITS.waitMs, field, waitRule);
+  }
 }
 
 /** The SDKs send their release as the version. A worker in another language may send any. */

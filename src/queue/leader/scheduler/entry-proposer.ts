@@ -13,6 +13,7 @@ import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import type { BalancerPolicy } from "../../balancing/policy.js";
 import { QueueAlarm } from "../../controls/queue-gates.js";
 import { notLeaderError, QueueError } from "../../../contract/errors.js";
+import { VERSION_9 } from "../../../contract/input/mesh-versions.js";
 import type { PendingSet } from "../../pending/pending-set.js";
 import type { Fire } from "../../schedules/schedule-clock.js";
 import { encryptBatch } from "../../../security/encryption/encrypt-commands.js";
@@ -144,6 +145,10 @@ export class EntryProposer {
     return this.#closed;
   }
 
+  get #version(): number {
+    return this.#parts.version?.() ?? SUPPORTED_VERSION;
+  }
+
   /** Operations that are not in an entry yet. */
   get waitingOperations(): number {
     return this.#outgoing.operationCount;
@@ -272,8 +277,7 @@ export class EntryProposer {
     addTransactions(true);
     if (commands.length === 0) return undefined;
     // Redis applies the rules of the version that an entry names. See old-formats/rules.ts.
-    const version = this.#parts.version?.() ?? SUPPORTED_VERSION;
-    const batch = { atMs, commands, version };
+    const batch = { atMs, commands, version: this.#version };
     this.#append(index, batch, { ...outgoing, waiting: [...outgoing.waiting, ...entry.waiting] });
     if (!this.#outgoing.isEmpty || transactions?.needsEntry === true) proposalTrigger.request();
     return {
@@ -352,7 +356,8 @@ export class EntryProposer {
       this.#parts;
     const limit = MAX_ASSIGNMENTS_PER_ENTRY;
     const { credit, affinity } = this.#parts;
-    const match = matchTasks(pending, workers, policy, limit, atMs, credit, affinity);
+    const batches = this.#version >= VERSION_9 ? workers.batches : undefined;
+    const match = matchTasks(pending, workers, policy, limit, atMs, credit, affinity, batches);
     const { assigns, overdue } = match;
     this.#rateLimitAlarm.set(match.opensAtMs, now());
     if (assigns.length > 0) placements.record(index, atMs, policy.name, match);

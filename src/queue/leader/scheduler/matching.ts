@@ -1,8 +1,10 @@
 // Matches pending tasks to free slots. The caller proposes the resulting assignments.
 import type { AssignCommand, Assignment } from "../../../gen/mesh/v1/command.js";
+import { isIsolated } from "../../../contract/worker-protocol.js";
 import { QueueOfferPools } from "../../balancing/offer-pool.js";
 import {
   type BalancerPolicy,
+  type Candidate,
   type SlotOffer,
   isEligible,
   type QueuedRequirements,
@@ -10,6 +12,7 @@ import {
 import type { PendingSet } from "../../pending/pending-set.js";
 import type { PendingTask } from "../../task/pending-task.js";
 import type { Affinity } from "./affinity.js";
+import type { Batches } from "./batches.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 import type { PrefetchCredit } from "./prefetch-credit.js";
 
@@ -33,6 +36,7 @@ const NO_MATCHES: MatchResult = { assigns: [], offers: [], opensAtMs: Infinity, 
  * @param atMs time of the entry that will hold the assignments
  * @param credit used only after the free slots of all workers are filled; default: no prefetch
  * @param affinity names a preferred worker, which overrides the policy if it has a free slot
+ * @param batches default: every task takes a slot
  */
 export function matchTasks(
   pending: PendingSet,
@@ -42,6 +46,7 @@ export function matchTasks(
   atMs: number,
   credit?: PrefetchCredit,
   affinity?: Pick<Affinity, "workerOf">,
+  batches?: Batches,
 ): MatchResult {
   if (pending.size === 0) return NO_MATCHES;
   const byNode = new Map<string, Assignment[]>();
@@ -53,27 +58,38 @@ export function matchTasks(
     available: readonly SlotOffer[],
     limitCredit?: (task: PendingTask) => void,
   ): void => {
-    if (available.length === 0) return;
+    const filling = limitCredit === undefined ? batches : undefined;
+    if (available.length === 0 && filling?.hasOpen !== true) return;
     const offers = new QueueOfferPools(available, policy);
-    const isRunnable = (requirements: QueuedRequirements): boolean => offers.has(requirements);
+    const isRunnable = (requirements: QueuedRequirements): boolean =>
+      offers.has(requirements) || filling?.mayAccept(requirements) === true;
     const accept =
-      limitCredit &&
-      ((task: PendingTask): boolean => {
-        limitCredit(task);
-        return isRunnable(task);
-      });
+      limitCredit === undefined
+        ? filling && batchLimiter(filling, available, offers)
+        : (task: PendingTask): boolean => {
+            limitCredit(task);
+            return isRunnable(task);
+          };
+    const takeSlot = (task: PendingTask): Candidate => {
+      const preferred = affinity?.workerOf(task);
+      if (preferred === undefined || preferred.running >= preferred.hello.concurrency)
+        return offers.take(task);
+      offers.takeFrom(preferred);
+      return preferred;
+    };
     const round = pending.startRound(atMs);
-    for (; remaining > 0 && offers.freeSlots > 0; remaining -= 1) {
+    for (; remaining > 0 && (offers.freeSlots > 0 || filling?.hasOpen === true); remaining -= 1) {
       const task = round.take(isRunnable, accept);
       if (task === undefined) break;
-      const preferred = affinity?.workerOf(task);
-      const isPreferredFree =
-        preferred !== undefined && preferred.running < preferred.hello.concurrency;
-      if (isPreferredFree) offers.takeFrom(preferred);
-      const { id, hello, running } = isPreferredFree ? preferred : offers.take(task);
+      const joined = filling?.find(task);
+      const worker = joined?.worker ?? takeSlot(task);
+      const { id, hello, running } = worker;
       const assignment = assignmentOf(task);
-      if (running >= hello.concurrency) assignment.behindSlots = hello.concurrency;
-      workers.adjustRunning(id, 1);
+      assignment.batch = (joined ?? filling?.open(task, worker, atMs))?.batch;
+      if (workers.batches.add(id, assignment)) {
+        if (running >= hello.concurrency) assignment.behindSlots = hello.concurrency;
+        workers.adjustRunning(id, 1);
+      }
       const assignments = byNode.get(id);
       if (assignments === undefined) byNode.set(id, [assignment]);
       else assignments.push(assignment);
@@ -84,7 +100,12 @@ export function matchTasks(
 
   const hasTasks = pending.queuesWithLines();
   const slotOffers = workers.offers(policy, undefined, hasTasks, Math.min(limit, pending.size));
+  batches?.startRound(atMs, (id) => {
+    const worker = workers.get(id);
+    return worker !== undefined && workers.acceptsWork(worker);
+  });
   fillSlots(slotOffers);
+  batches?.endRound();
   // A round that finds overdue tasks may stop before every free slot is filled.
   if (credit?.isEnabled === true && pending.size > 0 && overdue.length === 0) {
     const prefetchOffers = workers.offers(
@@ -105,6 +126,21 @@ export function matchTasks(
     leaseMs: workers.requestedLeaseMs(nodeId),
   }));
   return { assigns, offers: slotOffers, opensAtMs, overdue };
+}
+
+/** Rejects a task that fits no open batch and has no slot. */
+function batchLimiter(
+  batches: Batches,
+  available: readonly SlotOffer[],
+  offers: QueueOfferPools,
+): (task: PendingTask) => boolean {
+  return (task) => {
+    if (isIsolated(task)) batches.withdrawOffers(task, available);
+    else if (!batches.hasOpen || batches.find(task) !== undefined) return true;
+    if (offers.has(task)) return true;
+    batches.block(task.type);
+    return false;
+  };
 }
 
 /**
@@ -162,5 +198,6 @@ function assignmentOf(task: PendingTask): Assignment {
     debounceKey: task.debounceKey,
     behindSlots: undefined,
     drained: undefined,
+    batch: undefined,
   };
 }

@@ -6,7 +6,7 @@ import {
   type QueueChange,
 } from "../../../contract/worker-protocol.js";
 import { OldestFirstMap } from "../../../platform/collections/oldest-first-map.js";
-import type { Candidate } from "../../balancing/policy.js";
+import { batchTypeOf, type Candidate } from "../../balancing/policy.js";
 import type { QueueGates } from "../../controls/queue-gates.js";
 import type { PendingTask } from "../../task/pending-task.js";
 import type { AttachedWorker } from "./worker-directory.js";
@@ -73,12 +73,12 @@ export class PrefetchCredit {
   }
 
   /**
-   * How many more tasks of this type the worker could start in time. Zero if the type is slow or has too few
-   * samples on this worker.
+   * How many more tasks of this type the worker could start in time. Zero if the type is slow, has too few
+   * samples or runs in batches on this worker.
    */
   capacityFor(worker: Candidate, type: string, nowMs: number): number {
     const runMs = worker.serviceTimes.meanMs(type) ?? Infinity;
-    if (runMs > MAX_RUN_MS) return 0;
+    if (runMs > MAX_RUN_MS || batchTypeOf(worker, type) !== undefined) return 0;
     // Too short to measure: only the earned credit applies.
     if (runMs < 1) return Infinity;
     const horizonMs = this.#horizonMs;

@@ -25,7 +25,11 @@ import {
   isRollback,
 } from "../../state/assignment-rules.js";
 import type { AssignmentTable } from "../../state/assignment-table.js";
-import type { QueueChange, RunningTask } from "../../../contract/worker-protocol.js";
+import {
+  type QueueChange,
+  type RunningTask,
+  slotCountOf,
+} from "../../../contract/worker-protocol.js";
 import { keyOf } from "../../task/backlog-query.js";
 import { pendingFromDefinition, pendingFromRelease } from "../../task/pending-task.js";
 import type { KeyHolds } from "./key-holds.js";
@@ -71,6 +75,8 @@ export class SpeculativeState {
 
   constructor(parts: SpeculativeStateParts) {
     this.#parts = parts;
+    for (const { nodeId, assignment } of parts.table.tasks())
+      parts.workers.batches.add(nodeId, assignment);
   }
 
   /** The number of proposed operations that Redis has not applied yet. */
@@ -85,11 +91,8 @@ export class SpeculativeState {
 
   /** The number of occupied slots on a node. */
   runningOn(nodeId: string): number {
-    let running = 0;
-    for (const { assignment } of this.#parts.table.ofNode(nodeId)) {
-      if (!this.#endingTaskIds.has(assignment.taskId)) running += 1;
-    }
-    return running;
+    const assignments = Array.from(this.#parts.table.ofNode(nodeId), (one) => one.assignment);
+    return slotCountOf(assignments.filter(({ taskId }) => !this.#endingTaskIds.has(taskId)));
   }
 
   /** Whether the task is pending in memory, being assigned or running. */
@@ -366,7 +369,7 @@ export class SpeculativeState {
 
   /** Frees the task's slot on its node, in its queue and for its key. */
   #freeSlot({ nodeId, assignment }: RunningTask): void {
-    this.#parts.workers.adjustRunning(nodeId, -1);
+    this.#parts.workers.release(nodeId, assignment);
     if (this.#parts.gates.recordEnd(assignment)) {
       this.#parts.pending.unblock(assignment.queue, keyOf(assignment));
     }

@@ -14,6 +14,7 @@ import {
   isOpenTo,
 } from "../../balancing/policy.js";
 import { NodeServiceTimes, ServiceTimes } from "../../balancing/service-times.js";
+import type { Assignment } from "../../../gen/mesh/v1/command.js";
 import type {
   TaskReport,
   WorkerHello,
@@ -21,6 +22,7 @@ import type {
 } from "../../../gen/mesh/v1/worker_service.js";
 import type { NodeAvailability } from "../../why/node-reasons.js";
 import type { Loss } from "../../task/attempt-ending.js";
+import { Batches } from "./batches.js";
 import { FleetPace, type Pace } from "./fleet-pace.js";
 
 /** The leader waits this fraction longer than a lease, to allow for clock drift. */
@@ -94,6 +96,7 @@ function isAwake({ idleUntilMs, hasFailed }: AttachedWorker): boolean {
 }
 
 export class WorkerDirectory {
+  readonly batches = new Batches();
   readonly #leaseMs: number;
   readonly #termStartMs: number;
   readonly #handoverMs: number;
@@ -137,7 +140,7 @@ export class WorkerDirectory {
     return this.#workers.get(id);
   }
 
-  /** @param running the number of the node's tasks in the assignment table */
+  /** @param running the number of slots that the node's tasks in the assignment table use */
   attach(hello: WorkerHello, running: number, nowMs: number): AttachedWorker {
     this.#pace.attach(hello);
     const existing = this.#workers.get(hello.nodeId);
@@ -361,7 +364,10 @@ export class WorkerDirectory {
   }
 
   /** Records a finished attempt in the node's timing statistics. */
-  recordReport(id: string, type: string, { outcome, startedAtMs, finishedAtMs }: TaskReport): void {
+  recordReport(id: string, type: string, report: TaskReport): void {
+    const { taskId, outcome, startedAtMs, finishedAtMs } = report;
+    if (outcome?.$case === "batchFailed") this.batches.recordFailure(taskId, outcome.value);
+    else if (outcome?.$case === "result") this.batches.recordResult(taskId);
     const worker = this.#workers.get(id);
     if (worker === undefined || outcome?.$case === "handedBack") return;
     worker.updatesSinceReport = 0;
@@ -382,6 +388,11 @@ export class WorkerDirectory {
     this.#updatesSinceComparison = 0;
     const connected = [...this.#workers.values()].filter((worker) => worker.connected);
     this.#serviceTimes.compare(connected.map(({ serviceTimes }) => serviceTimes));
+  }
+
+  /** Frees the slot of an attempt, unless other tasks of its batch still use it. */
+  release(id: string, assignment: Assignment): void {
+    if (this.batches.remove(id, assignment)) this.adjustRunning(id, -1);
   }
 
   adjustRunning(id: string, delta: 1 | -1): void {

@@ -80,6 +80,7 @@ export class RunningAttempts {
         ending.release.workerStartedAtMs = worker?.hello.startedAtMs;
       }
       if (!this.#endAttempt(running, ending) || worker === undefined) continue;
+      if (running.assignment.batch !== undefined) continue;
       if (ending.kind === "finish" || ending.release.suspension !== undefined)
         credit?.recordCompletion(worker, rules.nowMs);
       else credit?.revoke(worker);
