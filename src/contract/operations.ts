@@ -5,6 +5,7 @@ import { ChaosServiceService } from "../gen/mesh/v1/chaos_service.js";
 import { ClusterServiceService } from "../gen/mesh/v1/cluster_service.js";
 import { QueueServiceService } from "../gen/mesh/v1/queue_service.js";
 import { ScheduleServiceService } from "../gen/mesh/v1/schedule_service.js";
+import { StreamServiceService } from "../gen/mesh/v1/stream_service.js";
 import { TaskServiceService } from "../gen/mesh/v1/task_service.js";
 
 /**
@@ -16,6 +17,7 @@ export type Right =
 
 export const SERVICES = {
   tasks: TaskServiceService,
+  streams: StreamServiceService,
   queues: QueueServiceService,
   schedules: ScheduleServiceService,
   cluster: ClusterServiceService,
@@ -24,6 +26,7 @@ export const SERVICES = {
 
 export type ServiceName = keyof typeof SERVICES;
 type Methods = typeof TaskServiceService &
+  typeof StreamServiceService &
   typeof QueueServiceService &
   typeof ScheduleServiceService &
   typeof ClusterServiceService &
@@ -231,6 +234,14 @@ export const RPCS = {
     tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
   watchTasks: { right: "read", scope: "custom", runsOn: "any" },
+  appendChunks: {
+    right: "operate",
+    scope: "custom",
+    runsOn: "any",
+    idempotentWrite: true,
+    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
+  },
+  readStreams: { right: "read", scope: "custom", runsOn: "any" },
 
   groupDeadLetters: {
     route: "GET /dead-letters/groups",

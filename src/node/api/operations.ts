@@ -136,7 +136,7 @@ export function serveOperations<Service extends ServiceName>(
     const method = definition[name] as Method;
     const handler = Reflect.get(handlers, name) as Unary;
     const { runsOn, requiresId, scans }: RpcRow = RPCS[name];
-    const shared = name === "getTask" ? withWaitQuota(handler) : handler;
+    const shared = name === "getTask" || name === "readStreams" ? withWaitQuota(handler) : handler;
     const limited = scans === true ? withScanLimit(shared, scanSlots) : shared;
     const local = failover === undefined ? limited : withFailoverWait(limited, method, failover);
     const onLeader = routeToLeader(name, method, local, forwarder);

@@ -111,6 +111,7 @@ export function servingStatusOf(
   return {
     "": acceptsClients,
     "mesh.v1.TaskService": acceptsClients,
+    "mesh.v1.StreamService": acceptsClients,
     "mesh.v1.ScheduleService": acceptsClients,
     "mesh.v1.QueueService": acceptsClients,
     "mesh.v1.ExternalWorkerService": acceptsClients,

@@ -47,6 +47,7 @@ import type { MembershipReconciler } from "../membership/membership-reconciler.j
 import type { ClusterView } from "../reads/cluster-view.js";
 import { readRaftLog } from "../reads/raft-log/log-reader.js";
 import type { NodeTaskReads } from "../reads/task-reads.js";
+import { TaskStreams } from "../reads/task-streams.js";
 import { decodeAndValidateExchange } from "../transport/raft-codec.js";
 import { serveOperations } from "../api/operations.js";
 import type { RecordStepsRequest, RecordStepsResponse } from "../../gen/mesh/v1/task_service.js";
@@ -81,6 +82,8 @@ export interface NodeServer extends GrpcServer {
   readonly submissions: SubmissionForwarder;
   /** Forwards the steps of this node's own handlers to the leader. */
   readonly recordSteps: (request: RecordStepsRequest) => Promise<RecordStepsResponse>;
+  /** Stores the chunks of this node's own handlers. */
+  readonly appendChunks: TaskStreams["append"];
   readonly syncWorkflow: WorkflowReads["sync"];
   readonly listKnownChildren: WorkflowReads["knownChildren"];
 }
@@ -121,6 +124,7 @@ export async function serveNode(
   const tokens = replicateTokens(parts, node, forwarder);
   const { leader, ...calls } = stepCalls(tasks, forwarder);
   const workflows = createWorkflowReads(node, reads, leader);
+  const streams = new TaskStreams(node, reads);
   const routing = { forwarder, reads, log };
   // Monitoring calls must report an outage instead of avoiding it.
   const waiting = { ...routing, failover, fitness };
@@ -134,6 +138,7 @@ export async function serveNode(
       clusterHandlers(operations, cluster, localReads(node, selfWatch), erasure, tokens),
       routing,
     ),
+    serveOperations("streams", streams.handlers(), waiting),
     serveOperations("schedules", scheduleHandlers(node), waiting),
     serveOperations("queues", createQueueHandlers(node, served), waiting),
     serveOperations("chaos", chaosHandlers(chaos, id), routing),
@@ -163,6 +168,7 @@ export async function serveNode(
     clients,
     submissions,
     ...calls,
+    appendChunks: (request) => streams.append(request),
     syncWorkflow: (request) => workflows.sync(request),
     listKnownChildren: (request) => workflows.knownChildren(request),
     close: (graceMs) => {

@@ -23,6 +23,8 @@ import { OperationReader } from "../../queue/redis/operation-reader.js";
 import { QueueReader } from "../../queue/redis/queue-reader.js";
 import { TaskReader } from "../../queue/redis/reader.js";
 import { RedisRestorer } from "../../queue/redis/restorer.js";
+import { StreamStore } from "../../queue/redis/stream-store.js";
+import { StreamWatch } from "../../queue/redis/stream-watch.js";
 import type { TypeTable } from "../../queue/state/type-table.js";
 import { ReadPacer } from "../../queue/redis/read-pacer.js";
 import { QueryReader } from "../../queue/redis/query-reader.js";
@@ -81,6 +83,8 @@ export class NodeRedis {
   readonly logWriter: LogWriter;
   readonly settings: SettingsWriter;
   readonly logReader: LogReader;
+  readonly streams: StreamStore;
+  readonly streamWatch: StreamWatch;
   /** For the snapshots of this node. */
   readonly dump: RedisDumpOptions;
   readonly appliedWatch: AppliedIndexWatch;
@@ -143,6 +147,8 @@ export class NodeRedis {
     this.logWriter = new LogWriter({ redis: this.#writer.client, keys, keyring });
     this.settings = new SettingsWriter({ redis: this.#writer.client, keys });
     this.logReader = new LogReader(readerOptions);
+    this.streams = new StreamStore(readerOptions);
+    this.streamWatch = new StreamWatch(this.#subscriber, keys.streamsChannel);
     this.dump = { redis: this.#reader.client, keys };
     this.eventReader = new EventReader(readerOptions);
     this.eventTail = new EventTail({

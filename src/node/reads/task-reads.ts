@@ -254,13 +254,13 @@ export class NodeTaskReads implements TaskReads {
     // Redis catches up while the quorum confirms the read.
     this.#expedite(this.#options.machine.appliedIndex);
     const index = await this.#readIndex();
-    await this.#awaitApplied(index);
+    await this.waitForIndex(index);
     return index;
   }
 
   /** Like `waitForAcknowledged`, but does not wait if no leader can be reached. @throws QueueError "redis_unavailable" */
   async #catchUp(): Promise<void> {
-    await this.#awaitApplied(await this.#readIndex().catch(() => 0));
+    await this.waitForIndex(await this.#readIndex().catch(() => 0));
   }
 
   /** Waits briefly until Redis has what this node has applied. Needs no quorum, and does not wait for an outage. */
@@ -279,7 +279,8 @@ export class NodeTaskReads implements TaskReads {
     return this.#options.appliedWatch.waitFor(index, timeoutMs);
   }
 
-  async #awaitApplied(index: number): Promise<void> {
+  /** Waits until Redis has applied an entry. @throws QueueError "redis_unavailable" */
+  async waitForIndex(index: number): Promise<void> {
     const { appliedWatch } = this.#options;
     if (!(await this.#waitForRedis(index))) {
       throw asUnavailable(new RedisBehind(appliedWatch.appliedIndex, index));

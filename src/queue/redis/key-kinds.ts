@@ -54,6 +54,12 @@ export const KEY_KINDS = {
   /** "<fence> <percent>"; see progress.lua. */
   progress: kind("progress:<id>", "string", TASK_OUTPUT, "fence and progress of the running attempt"),
   log: kind("log:<id>", "stream", TASK_OUTPUT, "log lines of a task, limited in size"),
+  /** See streams.lua. */
+  stream: kind("stream:<id>", "stream", TASK_OUTPUT, "live output of a task and its descendants, limited in size"),
+  streamHead: kind("stream-head:<id>", "string", TASK_OUTPUT, "size and last status of that stream"),
+  streaming: kind("streaming", "zset", BOOKKEEPING, "unfinished tasks that have a stream"),
+  streamsLost: kind("streams-lost", "string", SEPARATE, "the log index up to which live output may have been lost"),
+  streamsChannel: kind("streams", "channel", SEPARATE, "publishes the IDs of the tasks whose stream has grown"),
   steps: kind("steps:<id>", "hash", TASK_PART, "steps, waits and events of a task"),
   all: kind("all", "zset", INDEX, "every task, by sequence: the order of the log"),
   ledger: kind("ledger", "zset", SEPARATE, "expected sizes of the other keys, to detect lost data"),

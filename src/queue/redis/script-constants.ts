@@ -5,6 +5,7 @@
 //   FENCE, PENDING                  a field of records/state-layout.ts, a task status or another of SCALARS
 //   DUPLICATE { ID = id, … }        a record; its fields must be in order, and trailing ones may be omitted
 import { STEP_LIMITS, SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import { STREAM_LIMITS } from "../../contract/input/stream-limits.js";
 import {
   CALL_ID_LENGTH,
   NUMBERED_PREFIX_LENGTH,
@@ -28,6 +29,7 @@ import { MAX_CHANGES_PER_RECORD } from "./records/event-record.js";
 import * as layouts from "./records/layouts.js";
 import { MAX_EXACT_WAITS, SAME_AS_NEXT, STORED_SEPARATELY } from "./records/run-state.js";
 import { FIELDS } from "./records/state-layout.js";
+import * as streamLayouts from "./records/stream-layouts.js";
 
 type Table = Readonly<Record<string, number | string>>;
 
@@ -59,6 +61,8 @@ const LIMIT = {
 
 export const SCRIPT_TABLES: Readonly<Record<string, Table>> = {
   ...layouts,
+  ...streamLayouts,
+  STREAM_LIMIT: { BYTES: STREAM_LIMITS.storedBytes, DEPTH: STREAM_LIMITS.depth },
   LIMIT,
   RULE,
   ATTEMPT_OUTCOME: AttemptOutcome,

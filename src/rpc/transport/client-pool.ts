@@ -17,6 +17,7 @@ import { MembershipServiceClient } from "../../gen/mesh/v1/membership_service.js
 import { PresenceServiceClient } from "../../gen/mesh/v1/presence_service.js";
 import { QueueServiceClient } from "../../gen/mesh/v1/queue_service.js";
 import { ScheduleServiceClient } from "../../gen/mesh/v1/schedule_service.js";
+import { StreamServiceClient } from "../../gen/mesh/v1/stream_service.js";
 import {
   type RecordStepsRequest,
   type RecordStepsResponse,
@@ -36,6 +37,7 @@ const MAX_POOLED_PEERS = 8;
 /** The services of one other node. */
 export interface PeerClients {
   readonly tasks: TaskServiceClient;
+  readonly streams: StreamServiceClient;
   readonly cluster: ClusterServiceClient;
   readonly schedules: ScheduleServiceClient;
   readonly queues: QueueServiceClient;
@@ -175,6 +177,7 @@ export class ClientPool implements PeerPool {
   ): PeerClients {
     const shared = { channelOverride: channelOwner.getChannel(), interceptors };
     const tasks = new TaskServiceClient(address, this.#credentials, shared);
+    const streams = new StreamServiceClient(address, this.#credentials, shared);
     const cluster = new ClusterServiceClient(address, this.#credentials, shared);
     const schedules = new ScheduleServiceClient(address, this.#credentials, shared);
     const queues = new QueueServiceClient(address, this.#credentials, shared);
@@ -183,7 +186,7 @@ export class ClientPool implements PeerPool {
     const presence = new PresenceServiceClient(address, this.#credentials, shared);
     const chaos = new ChaosServiceClient(address, this.#credentials, shared);
     return {
-      ...{ tasks, cluster, schedules, queues, membership, liveness, presence, chaos },
+      ...{ tasks, streams, cluster, schedules, queues, membership, liveness, presence, chaos },
       // Calls that wait for Redis must not fill the stream on which the next one is sent.
       submissions: new CallStream(tasks, TaskServiceService.streamSubmissions, {
         graceMs: RESPONSE_GRACE_MS,

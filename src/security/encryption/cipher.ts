@@ -209,6 +209,7 @@ export const FIELD = {
   data: "data",
   result: "result",
   progress: "progress",
+  chunk: "chunk",
   /**
    * An error message, including its copies in the history and event stream. Also the reason that a node handed
    * a task back.

@@ -129,6 +129,21 @@ export function encryptProgress(taskId: string, data: string, keyring: Keyring):
   return keyring.encrypt(data, taskContext(taskId, FIELD.progress));
 }
 
+export function encryptChunk(taskId: string, chunk: string, keyring: Keyring): string {
+  return keyring.encrypt(chunk, taskContext(taskId, FIELD.chunk));
+}
+
+/** Decrypts an item of a task's stream. */
+export function decryptOutput(
+  taskId: string,
+  field: "chunk" | "progress",
+  json: string,
+  keyring: Keyring,
+): string {
+  if (!isEncrypted(json)) return json;
+  return new LenientDecryptor(keyring).json(json, taskContext(taskId, FIELD[field]));
+}
+
 /** Encrypts a handler's log line for storage. */
 export function encryptLine(taskId: string, line: TaskLogLine, keyring: Keyring): TaskLogLine {
   return {

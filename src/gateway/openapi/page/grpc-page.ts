@@ -19,6 +19,7 @@ export const STYLE_POLICY = `style-src 'sha256-${createHash("sha256").update(STY
 /** The services that clients call, in reading order. The others are for nodes. */
 const CLIENT_SERVICES = [
   "mesh.v1.TaskService",
+  "mesh.v1.StreamService",
   "mesh.v1.QueueService",
   "mesh.v1.ScheduleService",
   "mesh.v1.ClusterService",

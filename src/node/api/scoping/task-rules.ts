@@ -1,8 +1,9 @@
-// Scoping rules for mesh.v1.TaskService.
+// Scoping rules for mesh.v1.TaskService and StreamService.
 import { QueueError } from "../../../contract/errors.js";
 import { itemError, positionIn } from "../../../contract/input/atomic-batch.js";
 import { requireSelection } from "../../../contract/input/bulk-actions.js";
 import { isUlid } from "../../../contract/input/identifiers.js";
+import type { StreamItem } from "../../../gen/mesh/v1/stream_service.js";
 import { FactType } from "../../../gen/mesh/v1/workflow.js";
 import { STEP_LIMITS, SUBMISSION_LIMITS } from "../../../contract/input/request-limits.js";
 import { type RelatedResult, TaskRelation } from "../../../gen/mesh/v1/task_family.js";
@@ -147,7 +148,24 @@ export const TASK_RULES = {
     const changes = message.changes.filter(isVisible).map(withoutResult);
     return { ...message, changes };
   },
+  appendChunks: (request, caller, callOperation) =>
+    callOperation("appendChunks", caller.restrict(request)),
+  readStreams: async (request, caller, callOperation) => {
+    const { pages } = await callOperation("readStreams", caller.restrict(request));
+    const visiblePart = (item: StreamItem): StreamItem =>
+      caller.canReadPayloads(item.queue) ? item : withoutPayload(item);
+    return { pages: pages.map((page) => ({ ...page, items: page.items.map(visiblePart) })) };
+  },
 } satisfies Partial<ScopeRules>;
+
+/** A percentage stays visible, as it does in the task. */
+function withoutPayload(item: StreamItem): StreamItem {
+  const { kind } = item;
+  if (kind?.$case !== "chunk" && kind?.$case !== "progress") return item;
+  const percent = kind.$case === "progress" ? Number(kind.value) : NaN;
+  if (percent >= 0 && percent <= 100) return item;
+  return { ...item, kind: { ...kind, value: HIDDEN_PAYLOAD }, payloadHidden: true };
+}
 
 const NO_RESULT: SubmitTaskResult = { outcome: undefined };
 

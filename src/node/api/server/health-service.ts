@@ -6,6 +6,7 @@ import { HealthImplementation } from "grpc-health-check";
 export const HEALTH_SERVICES = [
   "",
   "mesh.v1.TaskService",
+  "mesh.v1.StreamService",
   "mesh.v1.ClusterService",
   "mesh.v1.ScheduleService",
   "mesh.v1.ChaosService",

@@ -19,9 +19,10 @@ open_dump() -- before-images.lua defines its functions only during a dump
 --- @uses flush.lua: flush
 --- @uses keys.lua: KEY
 --- @uses ledger.lua: ledger
---- @uses outcome.lua: close_outcome, outcomes
+--- @uses outcome.lua: close_outcome, on_status, outcomes
 --- @uses task-refs.lua: refs
---- @uses working-set.lua: load
+--- @uses working-set.lua: load, load_task
+--- @uses streams.lua: streams
 --- @include "dependencies.lua"
 --- @include "stored-progress.lua"
 
@@ -69,6 +70,10 @@ if has_other_commands or has_transactions then
     --- @enclose "transaction-commands.lua"
   end
   if has_transactions then define_transactions() end
+end
+if ledger.unchecked("EXISTS", KEY.STREAMING) == 1 then
+  --- @include "streams.lua"
+  streams.read_state, on_status = load_task, streams.on_status
 end
 
 local rejection = position.open(ARGV[6])

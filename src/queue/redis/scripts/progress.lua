@@ -5,8 +5,9 @@
 -- ARGV     id, fence, "<percent>" or "<percent> <data>", and so on
 --- @uses ahead.lua: is_fence_unapplied
 --- @uses keys.lua: KEY
---- @uses state.lua: read_state
+--- @uses state.lua: has_fence, read_state
 --- @uses stored-progress.lua: progress_fence
+--- @uses streams.lua: streams
 
 for i = 1, #ARGV, 3 do
   local state, fence = read_state(ARGV[i]), tonumber(ARGV[i + 1])
@@ -14,5 +15,7 @@ for i = 1, #ARGV, 3 do
     and (fence == state[FENCE] or (fence < state[FENCE] and fence >= (progress_fence(ARGV[i]) or 0)))
   if is_latest or is_fence_unapplied(ARGV[i + 1]) then
     redis.call("SET", KEY.PROGRESS .. ARGV[i], ARGV[i + 1] .. " " .. ARGV[i + 2])
+    if has_fence(state, fence) then streams.on_progress(ARGV[i], state) end
   end
 end
+streams.publish()

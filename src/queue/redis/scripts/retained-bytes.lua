@@ -11,15 +11,20 @@
 
 ledger.guards_reads = false -- a loss only makes retention remove less
 local STEP_OVERHEAD_BYTES = 150 -- allowance for the two hash fields of a step
+local STREAM_OVERHEAD_BYTES = 5000 -- Redis allocates a stream's first block in advance
 local TASK_OVERHEAD_BYTES = 400 -- allowance for a task's key and its entries in three sorted sets
 
 local function bytes_of(id)
   local bytes = TASK_OVERHEAD_BYTES + redis.call("STRLEN", KEY.STATE .. id)
-  if redis.call("EXISTS", KEY.DATA .. id, KEY.RESULT_OF .. id, KEY.LOG .. id, KEY.STEPS .. id) == 0 then
+  if
+    redis.call("EXISTS", KEY.DATA .. id, KEY.RESULT_OF .. id, KEY.LOG .. id, KEY.STEPS .. id, KEY.STREAM .. id) == 0
+  then
     return bytes
   end
   local step_count, step_bytes = steps.totals(steps.usage(id))
   bytes = bytes + step_bytes + step_count * STEP_OVERHEAD_BYTES
+  local head = redis.call("GET", KEY.STREAM_HEAD .. id)
+  if head then bytes = bytes + STREAM_OVERHEAD_BYTES + cmsgpack.unpack(head)[STREAM_HEAD.BYTES] end
   local line = redis.call("XREVRANGE", KEY.LOG .. id, "+", "-", "COUNT", 1)[1]
   if line then
     local offset, length = string.match(line[1], "^(%d+)-(%d+)$")

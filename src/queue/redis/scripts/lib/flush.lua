@@ -114,6 +114,7 @@ do
     end
     call_in_chunks("UNLINK", nil, keys)
     if redis.call("EXISTS", KEY.NOTICED) == 1 then call_in_chunks("ZREM", KEY.NOTICED, is_removed) end
+    if redis.call("EXISTS", KEY.STREAMING) == 1 then call_in_chunks("ZREM", KEY.STREAMING, is_removed) end
     is_removed = {}
   end
 

@@ -2,9 +2,10 @@
 --- @uses events.lua: record_change
 --- @uses state.lua: pack_state, result_of
 --- @uses working-set.lua: tasks, touch
---- @defines close_outcome, mark_changed, outcomes, report, resume
+--- @defines close_outcome, mark_changed, on_status, outcomes, report, resume
 
 local outcomes = {}
+local on_status -- set by apply.lua while any task has a stream
 
 -- Reduces OUTCOME.PROMOTED to the tasks that are still pending after the whole entry, and adds their states. A
 -- later command in the entry may have cancelled one.
@@ -66,6 +67,7 @@ local function mark_changed(entry, id)
     state.is_announced = nil
   end
   record_change(id, state, details)
+  if on_status then on_status(id, state) end
 end
 
 -- Makes a suspended task pending, at its original place in the queue.
