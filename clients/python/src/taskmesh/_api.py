@@ -1,6 +1,7 @@
 """The exports of the package."""
 
 from .client.app import App, Task
+from .client.batch import BatchItem
 from .client.handle import Handle
 from .client.options import Submission
 from .client.preview import BulkPreview, BulkResult
@@ -50,6 +51,7 @@ __all__ = [
     "App",
     "AttemptInfo",
     "Backoff",
+    "BatchItem",
     "BulkPreview",
     "BulkResult",
     "ChildCounts",

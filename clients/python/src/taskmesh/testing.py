@@ -5,6 +5,7 @@ For the `taskmesh_mesh` fixture, add `pytest_plugins = ["taskmesh.testing"]` to 
 
 from __future__ import annotations
 
+import json
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
@@ -12,15 +13,19 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, Self
 
-from .client.app import App
+from .client.app import App, Task
+from .client.batch import BatchContext, BatchItem, outcomes_of
 from .fake_context import FakeContext, Snoozed
 from .gen.task_selection_pb2 import ChangeTasksRequest, CountTasksRequest
 from .local_mesh import LocalMesh, capture, eager
 from .server_process import START_SECONDS, ServerProcess
+from .steps.current_task import CurrentTask, running
 from .steps.loop import run_in_new_loop
+from .values import restore
+from .worker.attempt import result_of
 from .worker.worker import Worker
 
-__all__ = ["FakeContext", "LocalMesh", "Snoozed", "TemporaryMesh", "capture", "eager"]
+__all__ = ["FakeContext", "LocalMesh", "Snoozed", "TemporaryMesh", "capture", "eager", "run_batch"]
 
 MAX_NODES = 7
 MAX_CANCEL_PASSES = 20
@@ -131,16 +136,37 @@ class TemporaryMesh:
             worker = Worker(app, **worker_options)
             # Outside the event loop, hooks can make blocking calls.
             app._start_process()
-            running = thread.submit(run_in_new_loop, worker.run())
+            serving = thread.submit(run_in_new_loop, worker.run())
             try:
-                if not wait([running, worker._registered], START_SECONDS, FIRST_COMPLETED).done:
+                if not wait([serving, worker._registered], START_SECONDS, FIRST_COMPLETED).done:
                     raise TimeoutError("the worker did not register with the test mesh")
-                if running.done():
-                    running.result()
+                if serving.done():
+                    serving.result()
                 yield worker
             finally:
                 worker.stop()
-            running.result()
+            serving.result()
+
+
+def run_batch[D](task: Task[[D], Any], data: Iterable[D]) -> list[Any]:
+    """Calls a batch handler once, without middleware, and returns each task's result or exception.
+
+    Data and results pass through JSON. If the whole call fails, this raises its error.
+    """
+    if task._batch is None:
+        raise TypeError(f"{task.name} is not declared with @app.batch")
+    stored = (json.loads(task.app._encode(task.name, one)) for one in data)
+    items = [BatchItem(task.bind(one).args[0], CurrentTask(name=task.name)) for one in stored]
+    with running(context := BatchContext()):
+        returned = task._batch.function(context.items_of(items))
+        if task.is_async:
+            returned = task.app._run_blocking(lambda: returned)
+    return [
+        one
+        if isinstance(one, BaseException)
+        else restore(json.loads(result_of(task, one)), task._annotation("return"), "result")
+        for one in outcomes_of(returned, len(items))
+    ]
 
 
 def _cancel_all(app: App) -> None:

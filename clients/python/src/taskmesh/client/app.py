@@ -22,7 +22,7 @@ from datetime import datetime
 from itertools import islice, takewhile
 from pathlib import Path
 from types import GenericAlias
-from typing import Any, Literal, Unpack, cast, overload
+from typing import Any, Literal, Protocol, Unpack, cast, overload
 
 from ..django_debug import protect_error_reports
 from ..errors import InvalidDataError, NonRetryableError, converting, invalid
@@ -45,6 +45,7 @@ from ..transport.target import target_of_arguments
 from ..transport.tls import Tls
 from ..values import MismatchError, annotation_of, json_of, native_json, restore
 from .base import DEFAULT_TIMEOUT_SECONDS, Client, positive_seconds
+from .batch import BatchHandler, BatchItem
 from .handle import Handle
 from .invoking import invoke, local_result, split_step
 from .middleware import Chain
@@ -65,6 +66,20 @@ ErrorTypes = type[BaseException] | Sequence[type[BaseException]]
 FALLBACK = "*"
 #: The key of the data that holds the values of a function's `*args`.
 EXTRA_ARGUMENTS = "*args"
+
+
+class BatchDecorator(Protocol):
+    @overload
+    def __call__[D, R](
+        self,
+        function: Callable[
+            [list[BatchItem[D]]], Coroutine[Any, Any, Sequence[R | Exception] | None]
+        ],
+    ) -> Task[[D], Coroutine[Any, Any, R]]: ...
+    @overload
+    def __call__[D, R](
+        self, function: Callable[[list[BatchItem[D]]], Sequence[R | Exception] | None]
+    ) -> Task[[D], R]: ...
 
 
 class App(Client):
@@ -205,6 +220,36 @@ class App(Client):
             return task
 
         return declare if function is None else declare(function)
+
+    def batch(
+        self,
+        *,
+        size: int,
+        wait: Duration = 0,
+        name: str = "",
+        retry_on: ErrorTypes | None = None,
+        soft_timeout: Duration | None = None,
+        **options: Unpack[Options],
+    ) -> BatchDecorator:
+        """Declares a task whose handler takes a list of `BatchItem`, and returns a result or an
+        exception for each, in order. It also takes the options of `task`.
+
+        The task's only argument is its data: `embed.submit(page)`. A direct call runs a batch of one.
+
+        :param size: the most tasks in one call, 1 to 1,000
+        :param wait: how long a batch that is not full waits for more tasks, at most 60 seconds
+        """
+        if name == FALLBACK:
+            raise invalid("name", 'cannot be "*", because the tasks of a batch have one type')
+        declare_task = self.task(name=name, retry_on=retry_on, soft_timeout=soft_timeout, **options)
+
+        def declare(function: Callable[..., Any]) -> Task[..., Any]:
+            batch = BatchHandler(function, size, wait)
+            task = declare_task(batch.for_one_task())
+            task._batch, task._annotation = batch, functools.cache(batch.annotation)
+            return task
+
+        return declare
 
     def worker_middleware(self, middleware: WorkerMiddleware) -> WorkerMiddleware:
         """Registers a generator that wraps every handler. The handler runs at its `yield`, which
@@ -530,6 +575,8 @@ class App(Client):
 
     def _encode(self, name: str, data: Any) -> str:
         task = self.tasks.get(name)
+        if task is not None and task._batch:
+            return argument_json(data, task._annotation("data"), "data")
         if task is None or not isinstance(data, dict):
             return untyped_json(data)
         return native_json(data) or json_of(
@@ -582,6 +629,8 @@ class Task[**P, R]:
         #: Set for a workflow.
         self._step_defaults: Step | None = None
         self._resets_attempts = False
+        #: If set, `function` runs a batch of one, and its only argument is the whole data.
+        self._batch: BatchHandler | None = None
         self._signature = self._signature_of(function)
         # Resolved on first use, because they may name classes that are defined later.
         self._annotation = functools.cache(functools.partial(annotation_of, function))
@@ -658,7 +707,7 @@ class Task[**P, R]:
         :raises InvalidDataError: if the data does not match the signature
         """
         try:
-            if data is None or isinstance(data, dict):
+            if not self._batch and (data is None or isinstance(data, dict)):
                 args, kwargs = self._split_arguments(self._restore_arguments(data or {}))
                 return functools.partial(self.function, *args, **kwargs)
             (name,) = self._signature.bind(data).arguments
@@ -668,7 +717,9 @@ class Task[**P, R]:
 
     def _call(self, current: CurrentTask) -> Any:
         """Calls a `def` handler with the data of the running task."""
-        call = self.bind(current.data)
+        return self._run(self.bind(current.data))
+
+    def _run(self, call: Callable[[], Any]) -> Any:
         return (
             call()
             if self.soft_timeout is None
@@ -676,7 +727,10 @@ class Task[**P, R]:
         )
 
     async def _acall(self, current: CurrentTask) -> Any:
-        work: Any = self.bind(current.data)()
+        return await self._arun(self.bind(current.data))
+
+    async def _arun(self, call: Callable[[], Any]) -> Any:
+        work = call()
         return await (
             work if self.soft_timeout is None else run_coroutine_with_limit(self.soft_timeout, work)
         )
@@ -732,8 +786,10 @@ class Task[**P, R]:
         """The options of a call with these positional arguments."""
         return self.options
 
-    def _data_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
+    def _data_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         self._signature.bind(*args, **kwargs)
+        if self._batch:
+            return args[0]
         data = dict(zip(self._positional, args, strict=False))
         if extra := args[len(self._positional) :]:
             data[EXTRA_ARGUMENTS] = list(extra)

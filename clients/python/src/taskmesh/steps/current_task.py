@@ -87,6 +87,8 @@ class CurrentTask:
         self._has_process_waited = self._has_process_reset_attempts = False
         self._child_awaited_by_process = ""
         self._may_reset_attempts = False
+        #: Set if its batch has failed as a whole, which uses no attempt.
+        self._failed_batch_size = 0
         self._retry_on: tuple[type[BaseException], ...] | None = None
 
     def __getstate__(self) -> dict[str, Any]:
@@ -100,7 +102,8 @@ class CurrentTask:
     @property
     def is_last_attempt(self) -> bool:
         """Whether any failure now makes the task dead. A NonRetryableError always does."""
-        return (1 if self._resets_attempts else self.attempt) >= self.max_attempts
+        attempt = 1 if self._resets_attempts else self.attempt
+        return attempt >= self.max_attempts and not self._failed_batch_size
 
     @property
     def idempotency_key(self) -> str:
@@ -118,6 +121,8 @@ class CurrentTask:
 
     def will_retry(self, error: BaseException) -> bool:
         """Whether another attempt follows if the handler raises this error."""
+        if self._failed_batch_size:
+            return True
         if self._engine and self._engine.ends_task(error):
             return False
         return not self.is_last_attempt and is_retryable(error, self._retry_on)
@@ -445,6 +450,6 @@ def parent_engine(connection: Connection) -> Engine | None:
     """That of the running task, if submissions through this connection are its children."""
     engine = task._engine if (task := _current.get(None)) else None
     # Forked processes would derive the same child IDs, and the mesh would deduplicate them.
-    if engine is None or engine.run.pid != os.getpid():
+    if engine is None or engine.is_in_batch or engine.run.pid != os.getpid():
         return None
     return None if engine.run.connection.seeds.isdisjoint(connection.seeds) else engine

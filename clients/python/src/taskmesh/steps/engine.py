@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple, NoReturn
 
+from ..errors import NonRetryableError
 from ..gen import workflow_pb2 as pb
 from ..gen.steps_pb2 import Suspension
 from ..transport.green_threads import wait_for
@@ -60,6 +61,7 @@ class Engine:
         self.is_workflow = self.writer.is_workflow = defaults is not None
         #: Whether a coroutine gets a loop of the engine's if it was started on another one.
         self.needs_own_loop = self.is_workflow
+        self.is_in_batch = False
         self._policy = partial(Policy, run.assigned, defaults or Step(""), retry_on)
         self.parts_if_used: Parts | None = None
         #: The IDs of the tasks whose handles a workflow waits for, by the future of each wait.
@@ -82,6 +84,8 @@ class Engine:
     @property
     def replay(self) -> Replay:
         """For a call that the journal records. The task's other calls then wait out outages too."""
+        if self.is_in_batch:
+            raise NonRetryableError("a batch handler has no steps or waits; use @app.workflow")
         self.writer.is_workflow = True
         if self.run.is_strict and self.run.home_loop and not self.run.loop:
             self.run.suspend(REPLAY_NOW)  # In a loop of the engine's, as `taskmesh worker` would.

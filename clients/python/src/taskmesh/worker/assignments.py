@@ -22,6 +22,7 @@ from ..gen.worker_service_pb2 import LeaseGrant, TaskReport
 from ..steps.run import KEY_HOLD_SECONDS
 from ..transport.background import Mailbox
 from .attempt import LEASE_EXPIRED, UNSTARTED, Attempt, Outcome
+from .batches import Batches
 from .lease import Lease
 from .node_stream import NodeStream
 from .prefetch import MAX_WAITING_BYTES, Permit
@@ -67,6 +68,7 @@ class Assignments:
         #: Attempts with a key whose handlers were stopped and have not returned, and since when.
         self._abandoned: dict[Attempt, float] = {}
         self.slots = Slots(registration.slots)
+        self._batches = Batches(registration.batch_types.items, self._start_batch)
         self.permit = Permit()
         self._start_limit_timer: asyncio.TimerHandle | None = None
         #: Prefetched tasks are rejected until the log ends this attempt, as they would overtake it.
@@ -105,7 +107,14 @@ class Assignments:
         elif self._is_recalled(attempt) or self._lacks_capacity():
             self._return_attempt(attempt)
             return
-        self.slots.enqueue(attempt)
+        if self._batches.takes(attempt):
+            self._batches.add(attempt)
+        else:
+            self.slots.enqueue(attempt)
+
+    def _start_batch(self, batch: Attempt) -> None:
+        self.slots.enqueue(batch)
+        self.start_waiting()
 
     def remove(self, endings: AttemptEndings) -> None:
         for ending in endings.attempts:
@@ -194,20 +203,29 @@ class Assignments:
 
     def start_waiting(self) -> None:
         if self.is_stopping:
-            for waiting in list(self.slots.waiting):
-                self.hand_back(waiting, "the worker is stopping")
+            queued = [one for waiting in self.slots.waiting for one in waiting.members]
+            for one in (*queued, *self._batches.remove_all()):
+                if one.report is None and self._is_current(one):
+                    self.hand_back(one, "the worker is stopping")
         if not self._lease.is_held or self._registration.stuck or self.awaits_witness:
             return
         if time.monotonic() >= self.permit.starts_until:
             return
         while attempt := self.slots.take_next():
-            if attempt.assigned.fence > self.stale_up_to_index:
-                attempt.is_dispatched, attempt.permit = True, self.permit
+            for one in attempt.members:
+                self._dispatch(one)
+            if any(one.is_dispatched for one in attempt.members):
                 self._execution.start(attempt)
-            elif attempt.is_returnable:
-                self.return_prefetched()
-            else:
-                self.hand_back(attempt, LEASE_EXPIRED)
+
+    def _dispatch(self, attempt: Attempt) -> None:
+        if attempt.is_stopped:
+            return  # It has left its batch.
+        if attempt.assigned.fence > self.stale_up_to_index:
+            attempt.is_dispatched, attempt.permit = True, self.permit
+        elif attempt.is_returnable:
+            self.return_prefetched()
+        else:
+            self.hand_back(attempt, LEASE_EXPIRED)
 
     def on_finish(self, attempt: Attempt) -> None:
         if attempt.timeout is not None:
@@ -234,7 +252,10 @@ class Assignments:
             self._return_attempt(attempt)
         else:
             attempt.defer()
-            self.slots.put_back(attempt)
+            if attempt.batch is None:
+                self.slots.put_back(attempt)
+            else:
+                self._batches.add(attempt)
             self._request_permit()
 
     def report_delayed_failure(self, attempt: Attempt) -> None:
@@ -247,9 +268,9 @@ class Assignments:
     def _is_current(self, attempt: Attempt) -> bool:
         return self.attempts.get(attempt.assigned.task_id) is attempt
 
-    def abandon(self, attempt: Attempt) -> None:
-        """Stops the handler and frees its slot without waiting, since a thread may never stop."""
-        if not attempt.is_returned:
+    def abandon(self, *attempts: Attempt) -> None:
+        """Stops the handlers and frees their slots without waiting, since a thread may never stop."""
+        for attempt in (one for one in attempts if not one.is_returned):
             attempt.stop()
             self.slots.release(attempt)
             if may_hold_key(attempt):

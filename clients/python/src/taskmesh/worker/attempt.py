@@ -8,9 +8,9 @@ import math
 import threading
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from types import FrameType
 from typing import Any
@@ -49,7 +49,8 @@ MAX_RESULT_BYTES = 16 * 1_048_576
 #: The mesh's maximum retry delay: one day, in seconds.
 MAX_RETRY_DELAY_SECONDS = 86_400
 
-#: One field of a TaskReport: `result`, `failure`, `suspended` or `handed_back`.
+#: One field of a TaskReport: `result`, `failure`, `suspended`, `handed_back` or `batch_failed`.
+#: A batch can instead have `each`, with the outcomes of its members.
 Outcome = dict[str, Any]
 #: The server matches this exact text.
 LEASE_EXPIRED = "the lease had run out"
@@ -77,6 +78,8 @@ class Attempt:
         self.current = current_task_of(assigned)
         self.scope = AttemptScope(assigned)
         self.outcome: Outcome | None = None
+        #: The call of a batch handler that it is a member of.
+        self.batch: Attempt | None = None
         #: Set when the attempt finishes on this worker, and kept until the log confirms it.
         self.report: TaskReport | None = None
         #: Set by a runner that can stop the handler.
@@ -103,6 +106,15 @@ class Attempt:
 
     def __str__(self) -> str:
         return describe(self.assigned)
+
+    @property
+    def members(self) -> Sequence[Attempt]:
+        """The attempts that share its slot and its call of the handler."""
+        return (self,)
+
+    def is_released_by(self, member: Attempt) -> bool:
+        """Records that the member no longer needs the slot, and returns whether none does."""
+        return True
 
     @property
     def is_running(self) -> bool:
@@ -137,8 +149,27 @@ class Attempt:
                 self.finish({"handed_back": UNSTARTED})
                 return False
             self.start_clock()
-        self._on_begin(self)
+        if self.batch is None:
+            self._on_begin(self)
         return True
+
+    async def prepare_coroutine(self, task: Task[..., Any]) -> None:
+        """Reads a resumed task's steps now, as nothing may be awaited after `begin`."""
+        start_run(task, self.assigned, self.current)
+        await self.current._worker_engine.load(Mode.ASYNC)
+
+    async def run_coroutine(self, task: Task[..., Any]) -> Outcome:
+        with self.scope.entered():
+            try:
+                async with task.app._coroutine_scope():
+                    return {"result": await call_handler(task, self.current, Mode.ASYNC)}
+            except KeyboardInterrupt, GeneratorExit:
+                raise
+            except BaseException as error:
+                return outcome_of_run(self.scope, self.current, error)
+
+    def run_function(self, task: Task[..., Any]) -> Outcome:
+        return run_function(task, self.scope, self.current)
 
     def start_clock(self) -> None:
         self._started_at_ms, self._started_at = now_ms(), time.monotonic()
@@ -192,7 +223,7 @@ class Attempt:
                 pass
 
     def create_report(self, **outcome: Any) -> TaskReport:
-        """Sets `report`. The outcome is `result`, `failure`, `suspended` or `handed_back`."""
+        """Sets `report`."""
         # Use the monotonic duration, in case the wall clock changed during the attempt.
         duration_ms = round(self.elapsed_seconds * 1000)
         self.report = TaskReport(
@@ -228,25 +259,9 @@ def describe(assigned: TaskToRun) -> str:
     return f"{assigned.type} {assigned.task_id}, attempt {assigned.attempt}"
 
 
-async def prepare_coroutine(
-    task: Task[..., Any], assigned: TaskToRun, current: ObservedTask
-) -> None:
-    """Reads a resumed task's steps now, as nothing may be awaited after `Attempt.begin`."""
-    start_run(task, assigned, current)
-    await current._worker_engine.load(Mode.ASYNC)
-
-
-async def run_coroutine(
-    task: Task[..., Any], scope: AttemptScope, current: ObservedTask
-) -> Outcome:
-    with scope.entered():
-        try:
-            async with task.app._coroutine_scope():
-                return {"result": await call_handler(task, current, Mode.ASYNC)}
-        except KeyboardInterrupt, GeneratorExit:
-            raise
-        except BaseException as error:
-            return outcome_of_run(scope, current, error)
+def combined(outcomes: Sequence[Outcome]) -> Outcome:
+    """The outcome of an attempt whose members have these."""
+    return outcomes[0] if len(outcomes) == 1 else {"each": outcomes}
 
 
 def run_function(
@@ -275,16 +290,22 @@ def run_function(
 async def call_handler(
     task: Task[..., Any], current: CurrentTask, mode: Mode, on_start: Callable[[], object] = bool
 ) -> str:
-    """Runs the middleware and the handler. Middleware sees the error that decides the outcome.
+    """Runs the middleware and the handler.
 
     :param on_start: follows the middleware, which may have set the user for a crash report
     """
-    engine = current._worker_engine
     handler = partial(task._acall if mode is Mode.ASYNC else task._call, current)
-    with engine.writer, running(current), task.app._worker_chain.around(current):
+    with handling(task, current):
+        on_start()
+        return result_of(task, await current._worker_engine.call(handler, mode))
+
+
+@contextmanager
+def handling(task: Task[..., Any], current: CurrentTask) -> Iterator[None]:
+    """Encloses the handler in the middleware, which sees the error that decides the outcome."""
+    with current._worker_engine.writer, running(current), task.app._worker_chain.around(current):
         try:
-            on_start()
-            return result_of(task, await engine.call(handler, mode))
+            yield
         except BaseExceptionGroup as group:
             if group.subgroup(NonRetryableError):
                 raise NonRetryableError(message_of(group)) from group
@@ -294,15 +315,17 @@ async def call_handler(
                 raise current._timeout
 
 
-def notify_middleware(app: App, assigned: TaskToRun, error: Exception) -> None:
+def notify_middleware(app: App, members: Sequence[Attempt], error: Exception) -> None:
     """Raises the error in the worker's own middleware, because the pool process has died."""
 
     def notify() -> None:
-        current = current_task_of(assigned)
-        start_run(app._handler(assigned.type), assigned, current)
-        current._worker_engine.run.is_halted = True
-        with suppress(type(error)), running(current), app._worker_chain.around(current):
-            raise error
+        for assigned in (one.assigned for one in members):
+            current = current_task_of(assigned)
+            start_run(app._handler(assigned.type), assigned, current)
+            current._worker_engine.run.is_halted = True
+            current._failed_batch_size = len(members) if len(members) > 1 else 0
+            with suppress(type(error)), running(current), app._worker_chain.around(current):
+                raise error.with_traceback(None)
 
     threading.Thread(target=notify, name="taskmesh-middleware", daemon=True).start()
 
@@ -312,6 +335,7 @@ def start_run(task: Task[..., Any], assigned: TaskToRun, current: ObservedTask) 
         task.app.connection, assigned, current.is_attempt_cancelled, lambda: current.is_draining()
     )
     current._engine = Engine(run, task.app._result_type, task._step_defaults, task.retry_on)
+    current._engine.is_in_batch = task._batch is not None
     current._retry_on, current._may_reset_attempts = task.retry_on, task._resets_attempts
 
 

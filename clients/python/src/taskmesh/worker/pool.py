@@ -16,12 +16,11 @@ from typing import Any
 
 from ..client.app import App, Task
 from ..errors import invalid, is_retryable
-from ..gen.task_log_pb2 import TaskLogLine
 from ..gen.worker_service_pb2 import TaskReport
 from ..transport.dial import seeds_of
 from ..transport.forks import close_on_fork
 from ..transport.known_members import known_members
-from .attempt import LEASE_EXPIRED, Attempt, Outcome, notify_middleware
+from .attempt import LEASE_EXPIRED, Attempt, Outcome, combined, notify_middleware
 from .attempt_scope import FLUSH_SECONDS
 from .lease import Lease
 from .pool_child import DEADLINE_FORMAT, DEADLOCK_FRAME, LENGTH_FORMAT, AppLocation, frame, serve
@@ -55,27 +54,26 @@ class Child:
         if not attempt.begin():
             return None
         self.kill_at(lease.expires_at)
-        task = attempt.assigned.SerializeToString()
-        request = frame((task, attempt.process_start_limit(), seeds, known_members(seeds)))
+        tasks = [one.assigned.SerializeToString() for one in attempt.members]
+        request = frame((tasks, attempt.process_start_limit(), seeds, known_members(seeds)))
         await asyncio.get_running_loop().sock_sendall(self._socket, request)
         self._has_request = True
         if attempt.current.is_draining():
             self.drain()
         while True:
-            progress, lines, state, outcome, self.resident_bytes = await self._receive()
+            outputs, state, outcomes, self.resident_bytes = await self._receive()
             attempt.current._has_process_waited = state.has_waited_for_memory
             attempt.current._has_process_reset_attempts = state.resets_attempts
             attempt.current._child_awaited_by_process = state.awaited_child
-            attempt.scope.user_of_process = state.user
-            attempt.current.lines.extend(map(TaskLogLine.FromString, lines))
-            if progress is not None:
-                attempt.current._unsent_progress.append(progress)
-            if outcome is not None:
+            attempt.members[0].scope.user_of_process = state.user
+            for member, output in zip(attempt.members, outputs, strict=True):
+                output.add_to(member.current)
+            if outcomes:
                 self.tasks_run += 1
                 self._has_request = False
-                report = TaskReport.FromString(outcome)
-                self._is_ready = not report.HasField("failure")
-                return {key.name: value for key, value in report.ListFields()}
+                reports = list(map(TaskReport.FromString, outcomes))
+                self._is_ready = not any(one.HasField("failure") for one in reports)
+                return combined([{k.name: v for k, v in one.ListFields()} for one in reports])
 
     def drain(self) -> None:
         """Half-closes the socket, which signals that the worker is shutting down."""
@@ -185,7 +183,7 @@ class ProcessPool:
 
     def _fail(self, attempt: Attempt, name: str, message: str) -> None:
         assigned, error = attempt.assigned, ChildProcessError(message)
-        notify_middleware(self._app, assigned, error)
+        notify_middleware(self._app, attempt.members, error)
         retryable = is_retryable(error, self._app._handler(assigned.type).retry_on)
         resets = attempt.current._resets_attempts or None
         attempt.finish(
@@ -207,7 +205,8 @@ class ProcessPool:
             attempt.current.saw_cancellation = attempt.is_stopped or not self._lease.is_held
             message = f"the task's process exited with {await child.close()}"
             if attempt.current.saw_cancellation:
-                attempt.trace_killed_process()
+                for member in attempt.members:
+                    member.trace_killed_process()
                 attempt.finish({"handed_back": LEASE_EXPIRED})
             else:
                 self._fail(attempt, "ProcessExited", message)

@@ -14,16 +14,19 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from types import ModuleType
 from typing import NamedTuple
 
 from ..client.app import FALLBACK, App
+from ..client.batch import BatchContext
 from ..errors import invalid
 from ..gen.external_worker_service_pb2 import TaskToRun
+from ..gen.task_log_pb2 import TaskLogLine
 from ..gen.worker_service_pb2 import TaskReport
+from ..progress import Progress
 from ..steps.current_task import CurrentTask
 from ..tracing import export_spans, is_tracing
 from ..transport import forks
@@ -31,6 +34,7 @@ from ..transport.known_members import remember_members
 from ..transport.writer import Writer
 from .attempt import UNSTARTED, Outcome, current_task_of, logged_failure, run_function
 from .attempt_scope import AttemptScope, flush_before_exit, flush_errors
+from .batch_call import BatchCall
 from .task_log import TaskLogHandler
 
 LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
@@ -59,6 +63,23 @@ class RunState(NamedTuple):
     resets_attempts: bool = False
     awaited_child: str = ""
     user: str = ""
+
+
+class Output(NamedTuple):
+    """What a task has written since the previous message."""
+
+    progress: Progress | None
+    lines: list[bytes]
+
+    @classmethod
+    def take_from(cls, task: CurrentTask) -> Output:
+        lines = [task.lines.popleft().SerializeToString() for _ in range(len(task.lines))]
+        return cls(task._take_progress(), lines)
+
+    def add_to(self, task: CurrentTask) -> None:
+        task.lines.extend(map(TaskLogLine.FromString, self.lines))
+        if self.progress is not None:
+            task._unsent_progress.append(self.progress)
 
 
 @dataclass(frozen=True)
@@ -147,11 +168,11 @@ def serve(
             if header == DEADLOCK_FRAME:
                 continue  # Its task has finished.
             data = requests.read(*LENGTH_FORMAT.unpack(header))
-            request, start_limit, seeds, members = pickle.loads(data)
+            tasks, start_limit, seeds, members = pickle.loads(data)
             remember_members(seeds, members)
-            outcome = run(app, TaskToRun.FromString(request), start_limit, updates)
+            outcomes = run(app, list(map(TaskToRun.FromString, tasks)), start_limit, updates)
             has_spans.set()
-            if "failure" in outcome:
+            if any("failure" in one for one in outcomes):
                 # The next task could crash the process before the error is sent.
                 flush_errors()
                 sock.sendall(READY_FRAME)
@@ -183,11 +204,11 @@ def run_watchdog(watchdog_socket: socket.socket) -> None:
 
 
 class Updates:
-    """Sends the running task's progress and log lines periodically, and then its outcome."""
+    """Sends the output of the running task or batch periodically, and then the outcomes."""
 
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
-        self._current, self._scope = CurrentTask(), AttemptScope(TaskToRun())
+        self._attempts: Sequence[tuple[AttemptScope, CurrentTask]] = ()
         self._state = RunState()
         self._is_running = threading.Event()
         #: Ensures that no update follows the outcome.
@@ -201,24 +222,24 @@ class Updates:
         except BlockingIOError:
             return False
 
-    def begin(self, current: CurrentTask, scope: AttemptScope) -> None:
-        self._current, self._scope, self._state = current, scope, RunState()
+    def begin(self, attempts: Sequence[tuple[AttemptScope, CurrentTask]]) -> None:
+        self._attempts, self._state = attempts, RunState()
         self._is_running.set()
 
-    def finish(self, outcome: Outcome) -> None:
+    def finish(self, outcomes: Sequence[Outcome]) -> None:
         with self._lock:
             self._is_running.clear()
-            self._send(TaskReport(**outcome).SerializeToString())
+            self._send([TaskReport(**one).SerializeToString() for one in outcomes])
 
     def send(self) -> None:
         with self._lock:
             if self._is_running.is_set():
-                self._send(None)
+                self._send([])
                 self._receive_deadlock()
 
     def _receive_deadlock(self) -> None:
         """The worker sends nothing else while a task runs."""
-        engine = self._current._engine
+        engine = self._attempts[0][1]._engine
         with suppress(BlockingIOError):
             if engine and self._socket.recv(len(DEADLOCK_FRAME), socket.MSG_DONTWAIT):
                 engine.on_deadlock()
@@ -228,38 +249,45 @@ class Updates:
             time.sleep(UPDATE_SECONDS)
             self.send()
 
-    def _send(self, outcome: bytes | None) -> None:
-        current = self._current
-        progress = current._take_progress()
-        lines = [current.lines.popleft().SerializeToString() for _ in range(len(current.lines))]
+    def _send(self, outcomes: list[bytes]) -> None:
+        outputs = [Output.take_from(task) for _, task in self._attempts]
+        scope, current = self._attempts[0]
         state = RunState(
             current._has_waited_for_memory,
             current._resets_attempts,
             current._awaited_child,
-            self._scope.user,
+            scope.user,
         )
-        if lines or state != self._state or progress is not None or outcome is not None:
+        if outcomes or state != self._state or any(map(any, outputs)):
             self._state = state
-            self._socket.sendall(frame((progress, lines, state, outcome, resident_bytes())))
+            self._socket.sendall(frame((outputs, state, outcomes, resident_bytes())))
 
 
-def run(app: App, assigned: TaskToRun, start_limit: float, updates: Updates) -> Outcome:
-    current, scope = current_task_of(assigned), AttemptScope(assigned)
+def run(app: App, tasks: list[TaskToRun], start_limit: float, updates: Updates) -> list[Outcome]:
+    attempts = [(AttemptScope(one), current_task_of(one)) for one in tasks]
+    scope, current = attempts[0]
     current.is_draining = updates.is_draining
-    updates.begin(current, scope)
-    outcome: Outcome
+    updates.begin(attempts)
+    task = app.tasks.get(current.name) or app.tasks.get(FALLBACK)
+    outcomes: list[Outcome]
     if time.monotonic() >= start_limit:
-        outcome = {"handed_back": UNSTARTED}
-    elif task := app.tasks.get(assigned.type) or app.tasks.get(FALLBACK):
-        outcome = run_function(task, scope, current, updates.send)
+        outcomes = [{"handed_back": UNSTARTED}] * len(tasks)
+    elif task and task._batch:
+        outcomes = BatchCall(task, BatchContext(), attempts).run_function()
+    elif task and len(tasks) == 1:
+        outcomes = [run_function(task, scope, current, updates.send)]
     else:
-        message = f"the process pool requires {assigned.type} to be declared at import time"
-        with scope.entered():
-            outcome = logged_failure(scope, "TaskNotImported", message)
+        outcomes = [not_imported(one) for one, _ in attempts]
     # The process may be killed as soon as the outcome arrives.
     sys.stdout.flush()
-    updates.finish(outcome)
-    return outcome
+    updates.finish(outcomes)
+    return outcomes
+
+
+def not_imported(scope: AttemptScope) -> Outcome:
+    message = f"the process pool requires {scope.assigned.type} to be declared at import time"
+    with scope.entered():
+        return logged_failure(scope, "TaskNotImported", message)
 
 
 def resident_bytes() -> int:

@@ -10,7 +10,7 @@ from typing import Any
 from ..client.app import Task
 from ..transport.background import Mailbox
 from ..transport.green_threads import post_to_hub
-from .attempt import Attempt, prepare_coroutine, run_coroutine, run_function
+from .attempt import Attempt
 
 #: Counting checks instead of time excludes pauses of the whole process.
 BLOCKED_AFTER_CHECKS = 4
@@ -42,12 +42,12 @@ class LoopRunner:
 
             attempt.interrupt = interrupt
             try:
-                await prepare_coroutine(task, attempt.assigned, attempt.current)
+                await attempt.prepare_coroutine(task)
             except asyncio.CancelledError:
                 attempt.withdraw()
             if attempt.begin():
                 self._running[own_task] = attempt
-                attempt.finish(await run_coroutine(task, attempt.scope, attempt.current))
+                attempt.finish(await attempt.run_coroutine(task))
                 del self._running[own_task]
 
         self._mailbox.post(self._loop.create_task, run())
@@ -85,7 +85,7 @@ class ThreadRunner:
         def run() -> None:
             if attempt.begin():
                 self.running.add(attempt)
-                outcome = run_function(task, attempt.scope, attempt.current)
+                outcome = attempt.run_function(task)
                 self.running.discard(attempt)
                 attempt.finish(outcome)
 

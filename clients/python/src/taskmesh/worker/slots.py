@@ -28,7 +28,7 @@ class Slots:
         return {one: one.current._awaited_child for one in occupied}
 
     def enqueue(self, attempt: Attempt) -> None:
-        size = self.waiting[attempt] = attempt.assigned.ByteSize()
+        size = self.waiting[attempt] = sum(one.assigned.ByteSize() for one in attempt.members)
         self.waiting_bytes += size
 
     def put_back(self, attempt: Attempt) -> None:
@@ -47,5 +47,7 @@ class Slots:
 
     def release(self, attempt: Attempt) -> None:
         """Frees the attempt's slot, or removes it from the waiting list."""
+        if attempt.batch is not None and attempt.batch.is_released_by(attempt):
+            attempt = attempt.batch
         self._occupied.discard(attempt)
         self.waiting_bytes -= self.waiting.pop(attempt, 0)

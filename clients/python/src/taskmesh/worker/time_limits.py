@@ -26,29 +26,37 @@ class TimeLimits:
             )
 
     def _on_timeout(self, attempt: Attempt) -> None:
-        if self._assignments.is_running(attempt) and attempt.outcome is None:
-            outcome = self._stop_late_handler(attempt)
-            if attempt.assigned.ordered:
-                # The task stays running in the log, which holds its key under any leader.
-                attempt.delayed_failure = outcome
-                attempt.timeout = asyncio.get_running_loop().call_later(
-                    KEY_HOLD_SECONDS, self._assignments.report_delayed_failure, attempt
-                )
-            else:
-                self._assignments.report(attempt.create_report(**outcome))
+        late = [one for one in attempt.members if self._assignments.is_running(one)]
+        if late and attempt.outcome is None:
+            outcome = self._stop_late_handler(attempt, late)
+            for one in late:
+                self._report(one, outcome)
             self._assignments.start_waiting()
 
-    def _stop_late_handler(self, attempt: Attempt) -> Outcome:
+    def _report(self, attempt: Attempt, outcome: Outcome) -> None:
+        if attempt.assigned.ordered:
+            # The task stays running in the log, which holds its key under any leader.
+            attempt.delayed_failure = outcome
+            attempt.timeout = asyncio.get_running_loop().call_later(
+                KEY_HOLD_SECONDS, self._assignments.report_delayed_failure, attempt
+            )
+        else:
+            self._assignments.report(attempt.create_report(**outcome))
+
+    def _stop_late_handler(self, attempt: Attempt, late: list[Attempt]) -> Outcome:
+        """:param late: its members that the mesh has not ended"""
         if attempt.current._has_waited_for_memory:
-            self._assignments.abandon(attempt)
+            self._assignments.abandon(*late)
             return {"handed_back": REDIS_FULL}
-        message = f"the handler did not finish within {attempt.assigned.timeout_ms} ms"
-        error = attempt.current._timeout = TimeoutError(message)
-        # A handler that stops would end its span without the error.
-        attempt.scope.fail("timeout", error)
-        self._assignments.abandon(attempt)
+        error = TimeoutError(f"the handler did not finish within {attempt.assigned.timeout_ms} ms")
+        for one in late:
+            one.current._timeout = error
+            one.current._failed_batch_size = len(attempt.members) if len(attempt.members) > 1 else 0
+            # A handler that stops would end its span without the error.
+            one.scope.fail("timeout", error)
+        self._assignments.abandon(*late)
         if self._has_pool and not self._app._handler(attempt.assigned.type).is_async:
-            notify_middleware(self._app, attempt.assigned, error)
+            notify_middleware(self._app, attempt.members, error)
         retryable = is_retryable(error, self._app._handler(attempt.assigned.type).retry_on)
         return attempt.failed_outside_handler(
             "timeout",

@@ -14,6 +14,7 @@ from typing import Literal
 from ..client.app import FALLBACK, App
 from ..client.options import as_sequence
 from ..errors import invalid
+from ..gen.batch_pb2 import BatchType, BatchTypes
 from ..gen.external_worker_service_pb2 import ExternalWorkerHello
 from ..gen.task_pb2 import TypeDefaultsList
 from ..gen.worker_service_pb2 import Fallback
@@ -23,6 +24,7 @@ from ..transport import forks
 from ..validation import MAX_LEASE_SECONDS, MIN_LEASE_SECONDS
 from .assignments import Execution
 from .attempt import Attempt
+from .batches import check_capacity
 from .deadlocks import Deadlocks
 from .pool import ProcessPool
 from .prefetch import MAX_TASKS
@@ -46,7 +48,7 @@ MAX_STUCK_CHARACTERS = 256
 class Worker:
     """Runs an application's tasks.
 
-    :param concurrency: maximum concurrent tasks
+    :param concurrency: maximum concurrent tasks. A batch counts as one
     :param queues: queues to serve; default: all but those in which another application declares the task
     :param name: shown in worker lists and task history
     :param labels: matched against a task's `requires`
@@ -103,6 +105,12 @@ class Worker:
         self._stop_grace_seconds = seconds_of(stop_grace)
         declared = [task for task in app.tasks.values() if task.name in types]
         defaults = [one._defaults for one in declared if one.name != FALLBACK]
+        batch_types = [
+            BatchType(type=one.name, size=one._batch.size, wait_ms=one._batch.wait_ms)
+            for one in declared
+            if one._batch
+        ]
+        check_capacity(batch_types, concurrency)
         self._registration = ExternalWorkerHello(
             name=name,
             slots=concurrency,
@@ -117,6 +125,7 @@ class Worker:
             prefetch=MAX_TASKS if prefetch else None,
             fallback=Fallback(except_prefix=BULLMQ_TYPE_PREFIX) if FALLBACK in types else None,
             defaults=TypeDefaultsList(items=defaults),
+            batch_types=BatchTypes(items=batch_types) if batch_types else None,
         )
         self._background = app.connection.background
         execution = Execution(self._start, self._post_begin, self._post_finish)
@@ -199,6 +208,7 @@ class Worker:
         if not isinstance(concurrency, int) or not 1 <= concurrency <= MAX_CONCURRENCY:
             rule = f"must be an integer from 1 to {MAX_CONCURRENCY}, not {concurrency!r}"
             raise invalid("concurrency", rule)
+        check_capacity(self._registration.batch_types.items, concurrency)
         self._background.run(self._resize(int(concurrency)))
 
     def _post_begin(self, attempt: Attempt) -> None:
@@ -240,8 +250,7 @@ class Worker:
             serving.cancel()
             watching.cancel()
             unblocking.cancel()
-            for attempt in self._assignments.attempts.values():
-                self._assignments.abandon(attempt)
+            self._assignments.abandon(*self._assignments.attempts.values())
             if self._pool is not None:
                 await self._pool.close()
             self._session.stop_presence()
@@ -291,6 +300,8 @@ class Worker:
             self._stop_grace_seconds,
         )
         aborted = [one for one in self._assignments.attempts.values() if one.is_running]
+        # The handler of a batch stops only with its last task, and must before any is reported.
+        self._assignments.abandon(*aborted)
         for attempt in aborted:
             self._assignments.hand_back(attempt, "the worker stopped before the handler finished")
         await asyncio.gather(
