@@ -19,7 +19,7 @@ from celery.app.task import Context
 from celery.exceptions import ChordError, TimeoutError
 from kombu.exceptions import EncodeError
 
-from taskmesh import RefusedError, Store, Tls, UnavailableError
+from taskmesh import RefusedError, Store, Tls
 from taskmesh.celery import backend as backend_module
 from taskmesh.celery import result_consumer
 from taskmesh.celery.connection import client_for, settings_of
@@ -125,7 +125,7 @@ def test_a_wait_outlives_its_subscription(cause: str, monkeypatch: pytest.Monkey
     if cause == "idle":
         monkeypatch.setattr(result_consumer, "IDLE_SECONDS", 0)
     else:
-        feed._close(UnavailableError(cause, ""))
+        feed._close(RefusedError(cause, ""))
     app.backend.mark_as_done("a", 1)
     eventually(lambda: not feed._is_open)
     assert group.get(TIMEOUT) == [1]

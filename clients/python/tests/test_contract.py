@@ -71,6 +71,8 @@ def test_task_info_equals_the_http_response() -> None:
             "rollback": None,
             "stopped": False,
             "waiting_for": None,
+            "on_dead": None,
+            "on_parent_failure": None,
             **pythonic(http("GET", f"/tasks/{id}")),
         }
         return expected["status"] == "completed" and asdict(app.handle(id).info()) == expected
@@ -81,7 +83,8 @@ def test_task_info_equals_the_http_response() -> None:
 
 def test_task_info_reads_every_field() -> None:
     wire_fields = {field.name.removesuffix("_ms") for field in task_pb2.Task.DESCRIPTOR.fields}
-    expected = wire_fields - {"unopened", "has_undos", "revision"} | {"error_code", "error_causes"}
+    expected = wire_fields - {"unopened", "has_undos", "revision", "alert_for"}
+    expected |= {"error_code", "error_causes"}
     assert {field.name for field in fields(TaskInfo)} == expected
     # Defaults would hide a field that `of` does not pass to the constructor.
     arguments = vars(TaskInfo)["of"].__func__(dict, task_pb2.Task())

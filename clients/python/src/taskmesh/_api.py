@@ -8,6 +8,7 @@ from .client.preview import BulkPreview, BulkResult
 from .client.queues import PerKey, Queue, QueueRetention, Rate
 from .client.schedules import Schedule, ScheduleSpec, SyncResult
 from .client.store import Store, Subscription
+from .client.stream import StreamItem
 from .client.watch import EndedAttempt, TaskChange, Watch
 from .errors import (
     ChildFailedError,
@@ -85,6 +86,7 @@ __all__ = [
     "StepInfo",
     "StepTimeoutError",
     "Store",
+    "StreamItem",
     "Submission",
     "Subscription",
     "SuspensionInfo",

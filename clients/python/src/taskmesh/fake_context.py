@@ -98,6 +98,11 @@ class FakeContext:
         ]
 
     @property
+    def streamed(self) -> list[Any]:
+        """Every chunk of `stream`, in order. A replay repeats none."""
+        return [json.loads(item.chunk) for item in self._mesh._streams[TASK_ID]]
+
+    @property
     def submitted(self) -> list[Submission]:
         """The tasks that were submitted through the task's App. They do not run."""
         return list({one.id: one for one in self._submitted if one.id}.values())

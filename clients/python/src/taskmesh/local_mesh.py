@@ -11,12 +11,14 @@ from typing import Any
 
 from .client.app import FALLBACK, App, Task
 from .client.handle import FINISHED
+from .client.options import apply_declarations
 from .errors import RefusedError, TaskStoppedError
 from .gen import task_pb2 as pb
 from .gen.steps_pb2 import Suspension
+from .gen.stream_service_pb2 import StreamPage, StreamPosition
 from .gen.task_service_pb2 import SubmitTaskRequest, SubmitTaskResponse
 from .gen.workflow_pb2 import CALL_KIND_CHILDREN, CALL_KIND_INVOKE
-from .memory_mesh import MemoryMesh
+from .memory_mesh import MemoryMesh, has_failure
 from .steps.current_task import parent_engine
 from .steps.mode import Mode, block_on
 from .steps.scope import setting
@@ -26,6 +28,7 @@ from .transport.forks import PerProcess
 from .transport.mesh import Mesh
 from .transport.writes import new_id
 from .validation import DEFAULT_DATA_LIMIT_BYTES
+from .values import json_of
 from .worker.attempt import failure_of
 
 #: Older tasks are forgotten, so that a long-running process does not grow.
@@ -97,7 +100,8 @@ class LocalMesh(MemoryMesh):
                 stored.run_at_ms = stored.created_at_ms + task.delay_ms
             if len(self._tasks) > MAX_TASKS:
                 oldest = next(iter(self._tasks))
-                for table in (self._tasks, self._unstarted, self._journals, self._children):
+                tables = self._tasks, self._unstarted, self._journals, self._children, self._streams
+                for table in tables:
                     table.pop(oldest, None)
         return SubmitTaskResponse(created=True)
 
@@ -113,6 +117,14 @@ class LocalMesh(MemoryMesh):
                 "call run_all() on the capture, or use the eager mode",
             )
         return stored
+
+    async def read_stream(self, position: StreamPosition, wait: float) -> StreamPage:
+        """It has the chunks, and the statuses with which attempts start and tasks finish."""
+        tasks = [await self.get_task(position.id, wait, 0, False)]
+        tasks += self._related(position.id, True) if position.descendants else []
+        items = [one for task in tasks for one in self._streams[task.id]]
+        later = (one for one in items if one.cursor > position.after)
+        return StreamPage(items=sorted(later, key=lambda one: one.cursor), ended=True)
 
     async def _run(self, ids: Iterable[str], mode: Mode) -> None:
         """A task that dies keeps no other from running. Only the outermost call raises its error."""
@@ -144,9 +156,10 @@ class LocalMesh(MemoryMesh):
     ) -> None:
         while suspension.children or suspension.child_ids:
             family = self._related(stored.id, suspension.descendants)
-            if not (ids := [one.id for one in family if one.id in self._unstarted]):
+            ids = [one.id for one in family if one.id in self._unstarted]
+            if not ids or (suspension.fail_fast and has_failure(family)):
                 break
-            await self._run(ids, mode)
+            await self._run(ids[:1] if suspension.fail_fast else ids, mode)
         await super()._resume(stored, suspension, is_hopeless, mode)
 
     def _take(self, id: str) -> pb.Task | None:
@@ -158,8 +171,31 @@ class LocalMesh(MemoryMesh):
             statuses = {self._tasks[one].status for one in stored.after if one in self._tasks}
             if statuses.isdisjoint((pb.TASK_STATUS_DEAD, pb.TASK_STATUS_CANCELLED)):
                 return stored
-            stored.status, stored.finished_at_ms = pb.TASK_STATUS_CANCELLED, now_ms()
+            self._finish(stored, pb.TASK_STATUS_CANCELLED)
             return None
+
+    def _finish(self, stored: pb.Task, status: pb.TaskStatus) -> None:
+        stored.status, stored.finished_at_ms = status, now_ms()
+        self._add_item(stored, status=status)
+        for child in self._related(stored.id, False) if status != pb.TASK_STATUS_COMPLETED else ():
+            if child.on_parent_failure and child.id in self._unstarted:
+                del self._unstarted[child.id]
+                child.error.name = "ParentFailed"
+                self._finish(child, pb.TASK_STATUS_CANCELLED)
+
+    async def _submit_alert(self, dead: pb.Task, mode: Mode) -> None:
+        data = {"id": dead.id, "type": dead.type, "queue": dead.queue}
+        key, error = (
+            dead.concurrency_key or None,
+            {"name": dead.error.name, "message": dead.error.message},
+        )
+        text = json_of({**data, "concurrencyKey": key, "error": error})
+        alert = SubmitTaskRequest(type=dead.on_dead, data=text)
+        apply_declarations(alert, self._app._defaults_of)
+        alert.ClearField("on_dead")
+        await self.submit(alert)
+        if self._is_eager:
+            await self._run([alert.id], mode)
 
     def _handler(self, stored: pb.Task) -> Task[..., Any]:
         if stored.type not in self._app.tasks and FALLBACK not in self._app.tasks:
@@ -173,6 +209,7 @@ class LocalMesh(MemoryMesh):
             stored.attempts += 1
             stored.status, stored.started_at_ms = pb.TASK_STATUS_RUNNING, now_ms()
             record = stored.history.add(attempt=stored.attempts, started_at_ms=stored.started_at_ms)
+            self._add_item(stored, status=stored.status, restarted=stored.attempts > 1)
             try:
                 stored.result = await self._attempt(task, stored, mode)
             except Exception as error:
@@ -188,7 +225,9 @@ class LocalMesh(MemoryMesh):
                 stored.status = pb.TASK_STATUS_COMPLETED
                 record.outcome = pb.ATTEMPT_OUTCOME_COMPLETED
             record.finished_at_ms = now_ms()
-        stored.finished_at_ms = now_ms()
+        self._finish(stored, stored.status)
+        if stored.status == pb.TASK_STATUS_DEAD and stored.on_dead:
+            await self._submit_alert(stored, mode)
 
 
 def eager(app: App, *, propagate: bool = True) -> AbstractContextManager[LocalMesh]:

@@ -19,6 +19,7 @@ from .gen import task_pb2
 from .gen import workflow_pb2 as pb
 from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.steps_pb2 import SendEventRequest, StepWrite, Suspension
+from .gen.stream_service_pb2 import StreamItem
 from .gen.task_service_pb2 import SubmitTaskRequest
 from .memory_journal import MemoryJournal
 from .steps.calls import REPLAY_NOW
@@ -49,6 +50,8 @@ class MemoryMesh(Connection):
         self._tasks: dict[str, task_pb2.Task] = {}
         self._journals: dict[str, MemoryJournal] = defaultdict(MemoryJournal)
         self._children: dict[str, list[pb.KnownChild]] = defaultdict(list)
+        self._streams: dict[str, list[StreamItem]] = defaultdict(list)
+        self._item_numbers = itertools.count(1)
         self._skipped_ms, self._fences = 0, itertools.count(1)
 
     def _now_ms(self) -> int:
@@ -63,7 +66,10 @@ class MemoryMesh(Connection):
             **{
                 name: given[name] for name in given.keys() & task_pb2.Task.DESCRIPTOR.fields_by_name
             },
+            "on_dead": request.on_dead.type or None,
         }
+        if not request.parent or request.on_parent_failure != task_pb2.ON_PARENT_FAILURE_CANCEL:
+            fields["on_parent_failure"] = None
         stored = self._tasks[request.id] = task_pb2.Task(**fields)
         stored.status, stored.created_at_ms = task_pb2.TASK_STATUS_PENDING, now_ms()
         if request.parent:
@@ -71,6 +77,12 @@ class MemoryMesh(Connection):
             known.is_required = not request.origin.is_keyed
             self._children[request.parent].append(known)
         return stored
+
+    def _add_item(self, stored: task_pb2.Task, **fields: Any) -> None:
+        """Adds to the task's stream. Cursors are ordered across all tasks."""
+        cursor = f"{next(self._item_numbers):012}"
+        item = StreamItem(cursor=cursor, task_id=stored.id, attempt=stored.attempts, **fields)
+        self._streams[stored.id].append(item)
 
     async def _attempt(self, task: Task[..., Any], stored: task_pb2.Task, mode: Mode) -> str:
         """Returns the result as JSON. If an error ends the task, the undos run first.
@@ -131,6 +143,7 @@ class MemoryMesh(Connection):
         assigned.attempt = 1 if self._journals[stored.id].cause else stored.attempts
         assigned.resumed = True
         start_run(task, assigned, current := current_task_of(assigned))
+        current._on_chunk = lambda chunk: self._add_item(stored, chunk=chunk)
         engine = current._worker_engine
         engine.run.replays_after = 2 ** max(0, replays - MAX_EAGER_REPLAYS).bit_length()
         engine.needs_own_loop |= replays > 0
@@ -176,7 +189,8 @@ class MemoryMesh(Connection):
                 continue
             for child in (one for one in tasks if one.error.name == TaskStoppedError.__name__):
                 state.stop.reason = f"child {child.id} has stopped: {child.error.message}"
-            if all(one.status in FINISHED for one in tasks):
+            fails_fast = journal.facts[call.kind, call.name].fail_fast and has_failure(tasks)
+            if fails_fast or all(one.status in FINISHED for one in tasks):
                 call.ready.CopyFrom(_outcome_of(call.kind, tasks))
         return state
 
@@ -210,6 +224,10 @@ class MemoryMesh(Connection):
                 id=one.id, type=one.type, status=one.status, result=one.result, error=error
             )
         return page
+
+
+def has_failure(tasks: list[task_pb2.Task]) -> bool:
+    return any(status_of(one.status) in ("dead", "cancelled") for one in tasks)
 
 
 def _outcome_of(kind: int, tasks: list[task_pb2.Task]) -> pb.ReadyOutcome:

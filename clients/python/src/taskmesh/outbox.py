@@ -139,6 +139,8 @@ def _row_of(
         fields = _json_of(request)
         if "runAtMs" in fields:
             fields["runAt"] = fields.pop("runAtMs")
+        if "onDead" in fields:
+            fields["onDead"] = request.on_dead.type
         stored = {name: value for name, value in fields.items() if name not in ("type", "data")}
         id = new_id()
         yield id, request.type, request.data, json.dumps(stored)

@@ -329,6 +329,10 @@ class TaskInfo:
     values_omitted: bool = False
     #: Whether it is dead because its workflow cannot safely continue. `error` has the remedy.
     stopped: bool = False
+    #: The type of the task that is submitted when this one dies.
+    on_dead: str | None = None
+    #: Set if it is cancelled when its parent dies or is cancelled.
+    on_parent_failure: Literal["cancel"] | None = None
 
     @classmethod
     def of(cls, task: task_pb2.Task) -> TaskInfo:
@@ -350,6 +354,8 @@ class TaskInfo:
             payload_hidden=task.payload_hidden,
             values_omitted=task.values_omitted,
             stopped=task.stopped,
+            on_dead=task.on_dead or None,
+            on_parent_failure="cancel" if task.on_parent_failure else None,
             priority=task.priority,
             max_attempts=task.max_attempts,
             run_at=time_of(task.run_at_ms),

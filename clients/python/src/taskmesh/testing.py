@@ -10,19 +10,23 @@ import sys
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
 from .client.app import App, Task
 from .client.batch import BatchContext, BatchItem, outcomes_of
 from .fake_context import FakeContext, Snoozed
+from .gen.external_worker_service_pb2 import TaskToRun
 from .gen.task_selection_pb2 import ChangeTasksRequest, CountTasksRequest
 from .local_mesh import LocalMesh, capture, eager
 from .server_process import START_SECONDS, ServerProcess
-from .steps.current_task import CurrentTask, running
+from .steps.current_task import running
 from .steps.loop import run_in_new_loop
+from .steps.run import Interrupted
+from .transport.writes import new_id
 from .values import restore
-from .worker.attempt import result_of
+from .worker.attempt import current_task_of, result_of, start_run
 from .worker.worker import Worker
 
 __all__ = ["FakeContext", "LocalMesh", "Snoozed", "TemporaryMesh", "capture", "eager", "run_batch"]
@@ -155,18 +159,28 @@ def run_batch[D](task: Task[[D], Any], data: Iterable[D]) -> list[Any]:
     """
     if task._batch is None:
         raise TypeError(f"{task.name} is not declared with @app.batch")
-    stored = (json.loads(task.app._encode(task.name, one)) for one in data)
-    items = [BatchItem(task.bind(one).args[0], CurrentTask(name=task.name)) for one in stored]
-    with running(context := BatchContext()):
-        returned = task._batch.function(context.items_of(items))
-        if task.is_async:
-            returned = task.app._run_blocking(lambda: returned)
+    items = [_item_of(task, one) for one in data]
+    try:
+        with running(context := BatchContext()):
+            call = partial(task._batch.function, context.items_of(items))
+            returned = task.app._run_blocking(call) if task.is_async else call()
+    except Interrupted:
+        if (suspension := context._worker_engine.run.suspension) is None:
+            raise
+        raise Snoozed(suspension.snooze_ms / 1000) from None
     return [
         one
         if isinstance(one, BaseException)
         else restore(json.loads(result_of(task, one)), task._annotation("return"), "result")
         for one in outcomes_of(returned, len(items))
     ]
+
+
+def _item_of(task: Task[..., Any], data: Any) -> BatchItem[Any]:
+    text = task.app._encode(task.name, data)
+    assigned = TaskToRun(task_id=new_id(), type=task.name, data=text, attempt=1)
+    start_run(task, assigned, current := current_task_of(assigned))
+    return task._batch_item(current)
 
 
 def _cancel_all(app: App) -> None:

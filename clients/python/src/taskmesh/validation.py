@@ -58,6 +58,8 @@ def validate(task: SubmitTaskRequest) -> None:
     _require(all(map(TASK_ID.fullmatch, task.after)), "after", "must contain handles or task IDs")
     if task.on_dependency_failure:
         _require(task.after, "on_dependency_failure", "can only be used with after")
+    if task.HasField("on_dead"):
+        _check_text("on_dead", task.on_dead.type, MAX_TYPE_LENGTH)
     if task.HasField("debounce"):
         _check_debounce(task)
     _check_times(task)

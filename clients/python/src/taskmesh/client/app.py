@@ -719,6 +719,9 @@ class Task[**P, R]:
         """Calls a `def` handler with the data of the running task."""
         return self._run(self.bind(current.data))
 
+    def _batch_item(self, current: CurrentTask) -> BatchItem[Any]:
+        return BatchItem(self.bind(current.data).args[0], current)
+
     def _run(self, call: Callable[[], Any]) -> Any:
         return (
             call()

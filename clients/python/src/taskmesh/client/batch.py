@@ -56,6 +56,9 @@ class BatchContext(ObservedTask):
     def progress(self, percent: Any) -> None:
         raise NonRetryableError("a batch has no progress of its own; use item.task.progress")
 
+    def stream(self, chunk: Any) -> None:
+        raise NonRetryableError("a batch has no stream of its own; use item.task.stream")
+
 
 class BatchHandler:
     def __init__(self, function: Callable[..., Any], size: int, wait: Duration) -> None:

@@ -7,6 +7,7 @@ import json
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from datetime import datetime
+from functools import partial
 from typing import Any, Literal, cast
 
 from ..errors import (
@@ -19,6 +20,7 @@ from ..errors import (
 )
 from ..gen import task_pb2
 from ..gen.steps_pb2 import ListTaskStepsRequest, SendEventRequest
+from ..gen.stream_service_pb2 import StreamPosition
 from ..gen.task_service_pb2 import (
     CancelTaskRequest,
     DeleteTaskRequest,
@@ -38,6 +40,7 @@ from ..transport.versions import WORKFLOW_VERSION
 from ..transport.writer import name_writer
 from ..values import MismatchError, restore
 from .option_values import Priority, wire_priority
+from .stream import StreamItem, next_items
 from .variants import variants
 
 __all__ = ["Handle", "Status", "TaskInfo"]
@@ -204,6 +207,20 @@ class Handle[R]:
         return await self._connection.background.arun(
             self._write(self._connection.send_event, request)
         )
+
+    def stream(self, *, after: str | None = None, descendants: bool = False) -> Listing[StreamItem]:
+        """The task's live output, once and in order, until the task has finished. Supports `for`
+        and `async for`, and resumes automatically after an outage.
+
+        :param after: the `cursor` of the last item that was received; default: from the start
+        :param descendants: include the items of its children, their children and so on
+        :raises RefusedError: "not_found", "invalid_cursor"
+        """
+        with converting("after", after, "the cursor of an item"):
+            start = StreamPosition(id=self.id, after=after)
+        with converting("descendants", descendants, "True or False"):
+            start.descendants = descendants
+        return Listing(self._connection.background, partial(next_items, self._connection, start))
 
     def steps(self) -> Listing[StepInfo]:
         """The recorded steps, sleeps and events, oldest first. Supports `for` and `async for`."""

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from difflib import get_close_matches
-from typing import Any, Literal, TypedDict, cast
+from typing import Any, Literal, Protocol, TypedDict, cast
 
 from ..errors import RefusedError, converting, invalid
 from ..gen import task_pb2
@@ -18,6 +18,10 @@ from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds
 from ..tracing import active_trace_context
 from .handle import Handle
 from .option_values import Priority, optional_ms, wire_priority
+
+
+class DeclaredTask(Protocol):
+    name: str
 
 
 class Options(TypedDict, total=False):
@@ -54,6 +58,10 @@ class Options(TypedDict, total=False):
     after: Handle[Any] | Sequence[str | int | Handle[Any]]
     #: What happens to this task if a dependency does not complete.
     on_dependency_failure: Literal["cancel", "run"]
+    #: The task, or its type, to submit whenever this one dies.
+    on_dead: str | DeclaredTask
+    #: What happens to this child if its parent dies or is cancelled first. Default: "run".
+    on_parent_failure: Literal["cancel", "run"]
     #: Searchable string pairs stored with the task.
     metadata: Mapping[str, Key]
     #: W3C trace context; defaults to that of the active OpenTelemetry span, or the current task.
@@ -115,6 +123,10 @@ def wire_after(after: Any) -> list[str]:
     return [task.id if isinstance(task, Handle) else task for task in tasks]
 
 
+def wire_alert(task: str | DeclaredTask) -> task_pb2.TypeDefaults:
+    return task_pb2.TypeDefaults(type=task if isinstance(task, str) else task.name)
+
+
 def wire_backoff(backoff: Backoff) -> task_pb2.Backoff:
     return task_pb2.Backoff(
         type=f"BACKOFF_TYPE_{backoff.type.upper()}",
@@ -173,6 +185,12 @@ WIRE_FIELDS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
         lambda choice: f"ON_DEPENDENCY_FAILURE_{choice.upper()}",
         '"cancel" or "run"',
     ),
+    "on_dead": ("on_dead", wire_alert, "a declared task, or the name of a type"),
+    "on_parent_failure": (
+        "on_parent_failure",
+        lambda choice: f"ON_PARENT_FAILURE_{choice.upper()}",
+        '"cancel" or "run"',
+    ),
     "metadata": (
         "metadata",
         lambda pairs: {name: wire_text(value) for name, value in pairs.items()},
@@ -222,8 +240,20 @@ def defaults_of(type: str, options: Options) -> task_pb2.TypeDefaults:
     return defaults
 
 
-def apply_declaration(request: SubmitTaskRequest, defaults: task_pb2.TypeDefaults) -> None:
-    """Gives a submission of one of the application's own tasks the options that it omits."""
+def apply_declarations(
+    request: SubmitTaskRequest, declared: Callable[[str], task_pb2.TypeDefaults | None]
+) -> None:
+    """Adds the options that the application declares for the task, and for its alert."""
+    if (defaults := declared(request.type)) is not None:
+        _add_omitted(request, defaults)
+    if request.HasField("on_dead") and (alert := declared(request.on_dead.type)) is not None:
+        request.on_dead.CopyFrom(alert)
+        request.on_dead.ClearField("on_dead")
+        request.on_dead.ClearField("metadata")
+        request.on_dead.from_client = True
+
+
+def _add_omitted(request: SubmitTaskRequest, defaults: task_pb2.TypeDefaults) -> None:
     request.accepts_unknown_type = True
     is_set = {field.name for field, _ in request.ListFields()}
     # A parent finds its child by ID, and a debounced task cannot have the other two.

@@ -17,8 +17,9 @@ from ..round_trip import untyped_json
 from ..task_info import Backoff, KeyScope, Retention, backoff_of, key_scope_of, time_of
 from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds
 from ..transport.connection import Connection
+from ..transport.versions import OPTIONS_VERSION, newer_option
 from .handle import Handle
-from .options import Options, apply_declaration, child_key, submission_of
+from .options import Options, apply_declarations, child_key, submission_of
 from .variants import variants
 
 PAGE_SIZE = 100
@@ -80,6 +81,7 @@ class Schedule:
     owner: str | None = None
     key_scope: KeyScope | None = None
     retention: Retention | None = None
+    on_dead: str | None = None
 
     @classmethod
     def of(cls, state: schedule_pb2.ScheduleState) -> Schedule:
@@ -122,6 +124,7 @@ class Schedule:
             remaining=max(0, schedule.limit - state.toward_limit) if schedule.limit else None,
             finished=state.finished,
             owner=schedule.owner or None,
+            on_dead=schedule.task.on_dead or None,
             key_scope=key_scope_of(schedule.task),
             retention=Retention.of(schedule.task.retention)
             if schedule.task.HasField("retention")
@@ -316,17 +319,18 @@ class Schedules:
         return [Schedule.of(schedule) for schedule in response.schedules], response.next_after
 
     async def _put(self, request: schedule_service_pb2.PutScheduleRequest) -> Any:
-        self._declare_type(request)
+        await self._prepare(request)
         return await self._connection.change(lambda node: node.schedules.PutSchedule, request)
 
     async def _sync(self, request: schedule_service_pb2.SyncSchedulesRequest) -> Any:
         for put in request.schedules:
-            self._declare_type(put)
+            await self._prepare(put)
         return await self._connection.change(lambda node: node.schedules.SyncSchedules, request)
 
-    def _declare_type(self, request: schedule_service_pb2.PutScheduleRequest) -> None:
-        if (defaults := self._defaults_of(request.task.type)) is not None:
-            apply_declaration(request.task, defaults)
+    async def _prepare(self, request: schedule_service_pb2.PutScheduleRequest) -> None:
+        apply_declarations(request.task, self._defaults_of)
+        if option := newer_option(request.task):
+            await self._connection.require_version(option, OPTIONS_VERSION)
 
 
 def _request(

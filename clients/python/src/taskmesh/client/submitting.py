@@ -21,7 +21,7 @@ from ..transport.connection import Connection
 from ..transport.writes import list_needs_redis, needs_redis, new_id
 from .handle import Difference, Handle
 from .middleware import Chain
-from .options import Submission, apply_declaration, child_key, submission_of
+from .options import Submission, apply_declarations, child_key, submission_of
 
 #: How many tasks of `submit_many` are in flight together.
 GROUP_SIZE = 4_000
@@ -65,8 +65,7 @@ class Outgoing:
                 self.family = parent.parts.family
                 self.child = self.family.adopt(self._request, key)
             # A child's identity depends only on the options of its call.
-            if (defaults := self._defaults_of(task.type)) is not None:
-                apply_declaration(self._request, defaults)
+            apply_declarations(self._request, self._defaults_of)
             self._stack = stack.pop_all()
         return self
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Self
 
-from ..errors import UnavailableError, invalid
+from ..errors import RefusedError, UnavailableError, invalid
 from ..gen.task_service_pb2 import WatchTasksRequest, WatchTasksResponse
 from ..task_info import OUTCOMES, Status, status_of, time_of
 from ..transport.channel import RpcError
@@ -65,7 +65,7 @@ class TaskChange:
 class Watch:
     """Supports `for` and `async for`. Leaving the loop closes the stream.
 
-    :raises UnavailableError: "events_gone" if missed changes are no longer retained
+    :raises RefusedError: "events_gone" if missed changes are no longer retained
     """
 
     def __init__(
@@ -173,7 +173,7 @@ async def follow(
         except RpcError as failure:
             outcome, error = classify_failure(failure)
             if error.code == "events_gone":
-                raise UnavailableError(error.code, str(error)) from failure
+                raise RefusedError(error.code, str(error)) from failure
             if outcome is CallOutcome.REJECTED and not isinstance(error, UnavailableError):
                 raise error from failure
             # One that resumes has no timeout, and outlasts an outage.

@@ -131,11 +131,13 @@ class Invocation(ChildWait):
 class ChildrenWait(ChildWait):
     kind = pb.CALL_KIND_CHILDREN
 
-    def __init__(self, replay: Replay, family: Family, descendants: bool, mode: Mode) -> None:
+    def __init__(
+        self, replay: Replay, family: Family, descendants: bool, fail_fast: bool, mode: Mode
+    ) -> None:
         scope = outer_scope(replay, "wait for children")
         super().__init__(replay, scope, scope.claim(self.kind, "children")[0], mode)
         self.check_order("children", is_repeat=False)
-        self._family, self._descendants = family, descendants
+        self._family, self._descendants, self._fail_fast = family, descendants, fail_fast
         self._digest = digest(" ".join(sorted(scope.child_ids)))
         if self.record.digest not in ("", self._digest):
             # A deploy has added children before it.
@@ -145,13 +147,20 @@ class ChildrenWait(ChildWait):
         is_same = self.record.status == pb.CALL_STATUS_OPEN and self.record.digest == self._digest
         if not is_same or self._family.has_created:
             self.record.ClearField("ready")
-            self.write(pb.FACT_TYPE_STARTED, digest=self._digest, descendants=self._descendants)
+            self.write(
+                pb.FACT_TYPE_STARTED,
+                digest=self._digest,
+                descendants=self._descendants,
+                fail_fast=self._fail_fast or None,
+            )
         self.wait()
 
     def describe(self, suspension: Suspension) -> None:
         # A wait for the children alone ends no later than one for all descendants.
         is_deep = self._descendants and (suspension.descendants or not suspension.children)
         suspension.children, suspension.descendants = True, is_deep
+        if self._fail_fast:
+            suspension.fail_fast = True
 
     async def children(self, types: ResultTypes) -> Children:
         record = await self.outcome()

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any, NoReturn, cast, overload
 from uuid import uuid4
 
+from ..chunks import chunk_of
 from ..errors import InvalidEventError, NonRetryableError, is_retryable
 from ..gen.task_family_pb2 import TASK_RELATION_DEPENDENCIES, ListTaskResultsRequest
 from ..gen.task_log_pb2 import TaskLogLine
@@ -81,6 +82,8 @@ class CurrentTask:
         #: The latest progress, until the worker takes it.
         self._unsent_progress: deque[Progress] = deque(maxlen=1)
         self._has_warned_of_progress = False
+        #: Receives each streamed chunk, in the handler's thread.
+        self._on_chunk: Callable[[bytes], object] = bool
         #: Set once the worker has reported that the attempt timed out.
         self._timeout: TimeoutError | None = None
         #: Reported by the pool process that runs the task.
@@ -92,7 +95,7 @@ class CurrentTask:
         self._retry_on: tuple[type[BaseException], ...] | None = None
 
     def __getstate__(self) -> dict[str, Any]:
-        return {**vars(self), "_engine": None, "is_draining": bool}
+        return {**vars(self), "_engine": None, "is_draining": bool, "_on_chunk": bool}
 
     @property
     def data(self) -> Any:
@@ -146,6 +149,17 @@ class CurrentTask:
         self.percent = progress.percent
         if not (self._engine and self._engine.is_replaying):
             self._unsent_progress.append(progress)
+
+    def stream(self, chunk: Any) -> None:
+        """Adds a JSON value of at most 64 KiB to the task's live output. It does not wait.
+
+        A workflow's replay does not add it again.
+
+        :raises ValueError: if the value is not JSON, or is too large
+        """
+        encoded = chunk_of(chunk)
+        if not (self._engine and self._engine.is_replaying):
+            self._on_chunk(encoded)
 
     @property
     def _has_waited_for_memory(self) -> bool:
@@ -348,20 +362,25 @@ class CurrentTask:
                 value,
             ) from None
 
-    def wait_for_children(self, *, descendants: bool = False) -> Children:
+    def wait_for_children(self, *, descendants: bool = False, fail_fast: bool = False) -> Children:
         """Suspends the task until every task that it has submitted has finished.
 
         :param descendants: also wait for, count and list the children of children, at any depth
+        :param fail_fast: return as soon as a child is dead or cancelled. Not with `descendants`
         """
-        return block_on(self._wait_for_children(descendants, Mode.BLOCKING))
+        return block_on(self._wait_for_children(descendants, fail_fast, Mode.BLOCKING))
 
-    async def await_for_children(self, *, descendants: bool = False) -> Children:
-        return await self._wait_for_children(descendants, Mode.ASYNC)
+    async def await_for_children(
+        self, *, descendants: bool = False, fail_fast: bool = False
+    ) -> Children:
+        return await self._wait_for_children(descendants, fail_fast, Mode.ASYNC)
 
-    async def _wait_for_children(self, descendants: bool, mode: Mode) -> Children:
+    async def _wait_for_children(self, descendants: bool, fail_fast: bool, mode: Mode) -> Children:
+        if descendants and fail_fast:
+            raise NonRetryableError("fail_fast cannot be combined with descendants: omit one")
         engine = self._worker_engine
         with engine.run.lock:
-            wait = ChildrenWait(engine.replay, engine.parts.family, descendants, mode)
+            wait = ChildrenWait(engine.replay, engine.parts.family, descendants, fail_fast, mode)
         return await wait.children(engine.result_types)
 
     def snooze(self, duration: Duration) -> NoReturn:

@@ -10,6 +10,7 @@ from typing import Any, cast
 
 from ..errors import TaskmeshError, TimedOutError, invalid
 from ..gen.steps_pb2 import SendEventRequest, StepWrite
+from ..gen.stream_service_pb2 import ReadStreamsRequest, StreamPage, StreamPosition
 from ..gen.task_pb2 import Task
 from ..gen.task_service_pb2 import GetTaskRequest, SubmitTaskRequest, SubmitTaskResponse
 from ..validation import (
@@ -144,6 +145,19 @@ class Connection:
             first_try_seconds=wait + 2,
         )
         return cast(Task, (await until_available(call)).task)
+
+    async def read_stream(self, position: StreamPosition, wait: float) -> StreamPage:
+        """:param wait: seconds for which the node may wait for an item"""
+        mesh = self.mesh
+        response = await mesh.call(
+            lambda node: node.streams.ReadStreams,
+            lambda _: ReadStreamsRequest(
+                streams=[position], wait_ms=round(min(wait, mesh.max_wait_seconds) * 1000)
+            ),
+            retry_for=self.retry_for,
+            first_try_seconds=wait + 2,
+        )
+        return cast(StreamPage, response.pages[0])
 
     async def record_step(self, step: StepWrite) -> None:
         await self._writes.get().record_step(step)

@@ -19,6 +19,7 @@ from grpclib.const import Status
 from ..errors import RefusedError, TaskmeshError, UnavailableError
 from ..gen.cluster_service_pb2 import GetClusterRequest, GetClusterResponse
 from ..gen.operation_pb2 import Operation
+from ..gen.task_service_pb2 import SubmitTaskRequest
 from .channel import Channel, Channels, RpcError
 from .clocks import LogClock, monotonic
 from .delivery import current_delivery
@@ -35,7 +36,7 @@ from .outcomes import (
     problem_of,
 )
 from .transfer_clock import TransferClock
-from .versions import MINIMUM_VERSION, UPGRADE, version_error
+from .versions import MINIMUM_VERSION, OPTIONS_VERSION, newer_option, not_upgraded, version_error
 from .watchdog import Watchdog
 from .writer import until_available
 
@@ -217,11 +218,24 @@ class Mesh:
 
     async def require_version(self, field: str, retry_for: float, version: int) -> None:
         """Nodes of the previous release would silently ignore the field."""
+        if not await self._has_version(version, retry_for):
+            raise not_upgraded(field, version)
+
+    async def unsupported(
+        self, tasks: Sequence[SubmitTaskRequest], retry_for: float
+    ) -> dict[int, UnavailableError]:
+        """By position, the errors of the submissions with an option that the mesh would ignore."""
+        if self._version >= OPTIONS_VERSION:
+            return {}
+        options = {at: name for at, task in enumerate(tasks) if (name := newer_option(task))}
+        if not options or await self._has_version(OPTIONS_VERSION, retry_for):
+            return {}
+        return {at: not_upgraded(name, OPTIONS_VERSION) for at, name in options.items()}
+
+    async def _has_version(self, version: int, retry_for: float) -> bool:
         if self._version < version:
             self._version = (await self.read_cluster(retry_for)).version
-        if self._version < version:
-            message = f"{field} requires mesh version {version}: {UPGRADE}, or omit it"
-            raise UnavailableError("not_upgraded", message, field=field, retry_after=1.0)
+        return self._version >= version
 
     async def read_cluster(self, retry_for: float) -> GetClusterResponse:
         cluster: GetClusterResponse = await self.call(

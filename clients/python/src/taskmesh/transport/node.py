@@ -6,7 +6,13 @@ import enum
 from collections.abc import Callable
 from typing import Any
 
-from ..gen import cluster_service_pb2, queue_service_pb2, schedule_service_pb2, task_service_pb2
+from ..gen import (
+    cluster_service_pb2,
+    queue_service_pb2,
+    schedule_service_pb2,
+    stream_service_pb2,
+    task_service_pb2,
+)
 from .call_stream import CallStream
 from .channel import Channels, Service
 from .transfer_clock import TransferClock
@@ -34,6 +40,7 @@ class Node:
         self.cluster = Service(cluster_service_pb2)
         self.queues = Service(queue_service_pb2)
         self.schedules = Service(schedule_service_pb2)
+        self.streams = Service(stream_service_pb2)
         #: Reads prefer other nodes until this monotonic time, because a response was lost.
         self.avoided_until = 0.0
         self._streams: dict[str, CallStream] = {}

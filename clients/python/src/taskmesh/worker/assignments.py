@@ -21,8 +21,10 @@ from ..gen.external_worker_service_pb2 import (
 from ..gen.worker_service_pb2 import LeaseGrant, TaskReport
 from ..steps.run import KEY_HOLD_SECONDS
 from ..transport.background import Mailbox
+from ..transport.connection import Connection
 from .attempt import LEASE_EXPIRED, UNSTARTED, Attempt, Outcome
 from .batches import Batches
+from .chunk_sender import ChunkSender
 from .lease import Lease
 from .node_stream import NodeStream
 from .prefetch import MAX_WAITING_BYTES, Permit
@@ -32,6 +34,8 @@ from .slots import Slots
 
 #: A report waits this long at most for a blocked event loop to cancel its handler.
 ABORT_WAIT_SECONDS = 1.0
+#: A report waits this long at most for its task's chunks, which outlasts a failover of Redis.
+CHUNK_WAIT_SECONDS = 60.0
 
 
 class Execution(NamedTuple):
@@ -51,14 +55,18 @@ class Assignments:
 
     def __init__(
         self,
-        loop: asyncio.AbstractEventLoop,
+        connection: Connection,
         stream: NodeStream,
         lease: Lease,
         registration: ExternalWorkerHello,
         execution: Execution,
         request_permit: Callable[[], object],
     ) -> None:
-        self._loop, self._lease, self._registration = loop, lease, registration
+        self._loop, self._lease, self._registration = (
+            connection.background.loop,
+            lease,
+            registration,
+        )
         self._execution, self._request_permit = execution, request_permit
         self.is_paused = self.is_stopping = self.awaits_witness = False
         #: Whether the concurrency was lowered. The leader may still assign to the removed slots.
@@ -73,7 +81,8 @@ class Assignments:
         self._start_limit_timer: asyncio.TimerHandle | None = None
         #: Prefetched tasks are rejected until the log ends this attempt, as they would overtake it.
         self._last_returned: Attempt | None = None
-        self.reporter = Reporter(loop, stream, self.attempts)
+        self.reporter = Reporter(self._loop, stream, self.attempts)
+        self.chunks = ChunkSender(connection, self.end_chunk_wait)
         #: Tasks assigned up to this index may have been reassigned while no lease was held.
         self.stale_up_to_index = 0
         self.changed = asyncio.Event()
@@ -289,7 +298,18 @@ class Assignments:
             attempt.pending_abort.add_done_callback(lambda _: self.mailbox.post(release, attempt))
             self._loop.call_later(ABORT_WAIT_SECONDS, release, attempt)
             return
+        if attempt is not None and attempt.chunks_sent < attempt.chunks_streamed:
+            end = self.end_chunk_wait
+            attempt.chunk_wait = self._loop.call_later(CHUNK_WAIT_SECONDS, end, attempt)
+            return
         self.reporter.add(report, may_wait=bool(self.slots.waiting))
+
+    def end_chunk_wait(self, attempt: Attempt) -> None:
+        wait, attempt.chunk_wait = attempt.chunk_wait, None
+        if wait is not None and attempt.report is not None:
+            wait.cancel()
+            self.changed.set()
+            self.reporter.add(attempt.report, may_wait=False)
 
     def _report_aborted(self, attempt: Attempt) -> None:
         was_waiting, attempt.pending_abort = attempt.pending_abort is not None, None

@@ -86,6 +86,9 @@ class Attempt:
         self.interrupt: Callable[[], None] | None = None
         #: Set if `interrupt` takes effect later, and resolved then. The report waits for it.
         self.pending_abort: Future[None] | None = None
+        self.chunks_streamed = self.chunks_sent = 0
+        #: Set while the report waits for the chunks, which the mesh would ignore after it.
+        self.chunk_wait: asyncio.TimerHandle | None = None
         self.timeout: asyncio.TimerHandle | None = None
         #: A prefetched task must not start from this time on, by the monotonic clock.
         self.start_limit = math.inf

@@ -44,7 +44,7 @@ class Member:
             outcome, traceback = None, None
             try:
                 with handling(task, current):
-                    outcome = yield BatchItem(task.bind(current.data).args[0], current)
+                    outcome = yield task._batch_item(current)
                     if current._worker_engine.run.suspension is not None:
                         raise Interrupted("the task is suspended")
                     if isinstance(outcome, BaseException):

@@ -14,9 +14,11 @@ import sys
 import threading
 import time
 import traceback
+from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
+from functools import partial
 from types import ModuleType
 from typing import NamedTuple
 
@@ -44,6 +46,8 @@ DEADLINE_FORMAT = struct.Struct("d")
 #: Asks the running workflow to give up its slot.
 DEADLOCK_FRAME = LENGTH_FORMAT.pack(0)
 UPDATE_SECONDS = 0.1
+#: A handler that streams faster than the worker reads is slowed down, so that leases are renewed.
+MAX_UNSENT_CHUNKS = 1_000
 EXPORT_INTERVAL_SECONDS = 0.2
 
 
@@ -70,16 +74,19 @@ class Output(NamedTuple):
 
     progress: Progress | None
     lines: list[bytes]
+    chunks: list[bytes]
 
     @classmethod
-    def take_from(cls, task: CurrentTask) -> Output:
+    def take_from(cls, task: CurrentTask, chunks: deque[bytes]) -> Output:
         lines = [task.lines.popleft().SerializeToString() for _ in range(len(task.lines))]
-        return cls(task._take_progress(), lines)
+        return cls(task._take_progress(), lines, [chunks.popleft() for _ in range(len(chunks))])
 
     def add_to(self, task: CurrentTask) -> None:
         task.lines.extend(map(TaskLogLine.FromString, self.lines))
         if self.progress is not None:
             task._unsent_progress.append(self.progress)
+        for chunk in self.chunks:
+            task._on_chunk(chunk)
 
 
 @dataclass(frozen=True)
@@ -209,6 +216,9 @@ class Updates:
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
         self._attempts: Sequence[tuple[AttemptScope, CurrentTask]] = ()
+        #: The unsent chunks of each attempt, which do not wait for the next period.
+        self._chunks: list[deque[bytes]] = []
+        self._has_chunks = threading.Event()
         self._state = RunState()
         self._is_running = threading.Event()
         #: Ensures that no update follows the outcome.
@@ -224,7 +234,16 @@ class Updates:
 
     def begin(self, attempts: Sequence[tuple[AttemptScope, CurrentTask]]) -> None:
         self._attempts, self._state = attempts, RunState()
+        self._chunks = [deque() for _ in attempts]
+        for (_, current), chunks in zip(attempts, self._chunks, strict=True):
+            current._on_chunk = partial(self._add_chunk, chunks)
         self._is_running.set()
+
+    def _add_chunk(self, chunks: deque[bytes], chunk: bytes) -> None:
+        chunks.append(chunk)
+        self._has_chunks.set()
+        while len(chunks) > MAX_UNSENT_CHUNKS and self._is_running.is_set():
+            time.sleep(0.001)
 
     def finish(self, outcomes: Sequence[Outcome]) -> None:
         with self._lock:
@@ -246,11 +265,15 @@ class Updates:
 
     def _send_loop(self) -> None:
         while self._is_running.wait():
-            time.sleep(UPDATE_SECONDS)
+            self._has_chunks.wait(UPDATE_SECONDS)
+            self._has_chunks.clear()
             self.send()
 
     def _send(self, outcomes: list[bytes]) -> None:
-        outputs = [Output.take_from(task) for _, task in self._attempts]
+        outputs = [
+            Output.take_from(task, chunks)
+            for (_, task), chunks in zip(self._attempts, self._chunks, strict=True)
+        ]
         scope, current = self._attempts[0]
         state = RunState(
             current._has_waited_for_memory,

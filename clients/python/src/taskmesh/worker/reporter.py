@@ -61,7 +61,7 @@ class Reporter:
         self.send_reports(
             one.report
             for one in self._attempts.values()
-            if one.report is not None and one.pending_abort is None
+            if one.report is not None and one.pending_abort is None and one.chunk_wait is None
         )
 
     def send_reports(self, new_reports: Iterable[TaskReport] = ()) -> None:

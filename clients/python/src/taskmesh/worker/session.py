@@ -76,7 +76,7 @@ class Session:
             lambda address: self.assignments.on_stream_reset(address),
         )
         self.assignments: Assignments = Assignments(
-            self._loop, self.stream, self.lease, registration, execution, self.mark_active
+            client.connection, self.stream, self.lease, registration, execution, self.mark_active
         )
         self._seen_index = 0
         #: The latest keepalive whose grant reported no assigned tasks.

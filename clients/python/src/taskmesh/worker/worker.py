@@ -8,6 +8,7 @@ import os
 import socket
 import sys
 from collections.abc import Sequence
+from functools import partial
 from importlib.metadata import version
 from typing import Literal
 
@@ -240,6 +241,7 @@ class Worker:
         stopping = asyncio.create_task(self._stop_requested.wait())
         watching = asyncio.create_task(self._watch_runners())
         unblocking = asyncio.create_task(self._break_deadlocks())
+        streaming = asyncio.create_task(self._assignments.chunks.run())
         try:
             await asyncio.wait({serving, stopping}, return_when=asyncio.FIRST_COMPLETED)
             if serving.done():
@@ -250,6 +252,7 @@ class Worker:
             serving.cancel()
             watching.cancel()
             unblocking.cancel()
+            streaming.cancel()
             self._assignments.abandon(*self._assignments.attempts.values())
             if self._pool is not None:
                 await self._pool.close()
@@ -295,15 +298,18 @@ class Worker:
         self._session.send_status()
         self._assignments.return_prefetched()
         self._assignments.start_waiting()
+        attempts = self._assignments.attempts.values()
         await self._assignments.wait_until(
-            lambda: not any(one.is_running for one in self._assignments.attempts.values()),
+            lambda: not any(one.is_running or one.chunk_wait for one in attempts),
             self._stop_grace_seconds,
         )
-        aborted = [one for one in self._assignments.attempts.values() if one.is_running]
+        aborted = [one for one in attempts if one.is_running]
         # The handler of a batch stops only with its last task, and must before any is reported.
         self._assignments.abandon(*aborted)
         for attempt in aborted:
             self._assignments.hand_back(attempt, "the worker stopped before the handler finished")
+        for attempt in attempts:
+            self._assignments.end_chunk_wait(attempt)
         await asyncio.gather(
             self._session.confirm_last_reports(),
             self._assignments.wait_until(
@@ -318,5 +324,7 @@ class Worker:
     def _start(self, attempt: Attempt) -> None:
         task = self._app._handler(attempt.assigned.type)
         attempt.current.is_draining = self._stop_requested.is_set
+        for member in attempt.members:
+            member.current._on_chunk = partial(self._assignments.chunks.add, member)
         runner = self._coroutines if task.is_async else self._pool or self._threads
         runner.start(task, attempt)

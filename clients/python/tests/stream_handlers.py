@@ -1,0 +1,53 @@
+"""Tasks that stream, for each runner."""
+
+import asyncio
+import os
+import time
+from pathlib import Path
+
+from taskmesh import App, Backoff, BatchItem, current_task
+
+app = App()
+
+
+@app.task
+def write(chunks: list[object], gate: str = "") -> None:
+    for chunk in chunks:
+        current_task().stream(chunk)
+    while gate and not Path(gate).exists():
+        time.sleep(0.01)
+    current_task().progress(100)
+
+
+@app.task
+async def awrite(chunks: list[object], gate: str = "") -> None:
+    for chunk in chunks:
+        current_task().stream(chunk)
+    while gate and not os.access(gate, os.F_OK):  # noqa: ASYNC110
+        await asyncio.sleep(0.01)
+    current_task().progress(100)
+
+
+@app.task(backoff=Backoff(0.01))
+def stumble() -> None:
+    current_task().stream(f"attempt {current_task().attempt}")
+    if current_task().attempt == 1:
+        raise ConnectionError
+
+
+@app.batch(size=2, wait=60)
+def echo(items: list[BatchItem[str]]) -> None:
+    for item in items:
+        item.task.stream(item.data)
+
+
+@app.workflow
+def report() -> None:
+    ctx = current_task()
+    ctx.stream("before")
+    ctx.step("draft", ctx.stream, "in a step")
+    ctx.stream("between")
+    write.invoke(["from a child"])
+    ctx.stream("after")
+    ctx.sleep("rest", 0.01)
+    ctx.stream("last")

@@ -1,0 +1,154 @@
+"""Live output: streaming from each runner, reading and resuming, and the test helpers."""
+
+import asyncio
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from stream_handlers import app, awrite, echo, report, stumble, write
+
+from taskmesh import Handle, RefusedError, StreamItem, UnavailableError, current_task
+from taskmesh.gen.external_worker_service_pb2 import TaskToRun
+from taskmesh.gen.stream_service_pb2 import AppendChunksRequest
+from taskmesh.testing import FakeContext, TemporaryMesh, capture, eager
+from taskmesh.transport.connection import Connection
+from taskmesh.worker import chunk_sender
+from taskmesh.worker.attempt import Attempt
+from taskmesh.worker.lease import Lease
+
+REPORT = ["before", "in a step", "between", "after", "last"]
+
+
+@pytest.fixture
+def mesh(taskmesh_mesh: TemporaryMesh) -> Iterator[TemporaryMesh]:
+    with taskmesh_mesh.run(app):
+        yield taskmesh_mesh
+
+
+def chunks_of(items: Iterable[StreamItem]) -> list[Any]:
+    return [item.chunk for item in items if item.type == "chunk"]
+
+
+@pytest.mark.parametrize(
+    ("pool", "task"), [("thread", write), ("thread", awrite), ("process", write)]
+)
+def test_chunks_arrive_in_order_while_the_task_runs(
+    taskmesh_mesh: TemporaryMesh, tmp_path: Path, pool: str, task: Any
+) -> None:
+    chunks, items = [None, "é", {"n": [1]}, *range(2_500)], []
+    with taskmesh_mesh.run(app, pool=pool):
+        handle = task.submit(chunks, str(tmp_path / "read"))
+        for item in handle.stream():
+            items.append(item)
+            if item.chunk == chunks[-1]:
+                (tmp_path / "read").touch()
+
+        assert chunks_of(items) == chunks
+        assert [item.progress for item in items if item.type == "progress"] == [100]
+        assert (items[-1].status, items[-1].task_id, items[-1].attempt) == (
+            "completed",
+            handle.id,
+            1,
+        )
+        # The last chunks are stored before the outcome.
+        assert chunks_of(task.submit(chunks).stream()) == chunks
+        handles = app.submit_many(map(echo.submission, "ab"))
+        assert [chunks_of(one.stream()) for one in handles] == [["a"], ["b"]]
+
+
+def test_a_reader_resumes_after_any_item(mesh: TemporaryMesh) -> None:
+    handle = write.submit([1, 2, 3])
+    items = list(handle.stream())
+
+    async def read(after: str) -> list[StreamItem]:
+        return [item async for item in handle.stream(after=after)]
+
+    for count, item in enumerate(items, 1):
+        assert asyncio.run(read(item.cursor)) == items[count:]
+
+
+def assert_restarts(handle: Handle[None]) -> None:
+    seen = [one.chunk or "restart" for one in handle.stream() if one.chunk or one.restarted]
+    assert seen == ["attempt 1", "restart", "attempt 2"]
+
+
+def assert_streams_once(handle: Handle[None]) -> None:
+    assert chunks_of(handle.stream()) == REPORT
+    assert not any(item.restarted or item.type == "gap" for item in handle.stream())
+    assert chunks_of(handle.stream(descendants=True)) == [*REPORT[:3], "from a child", *REPORT[3:]]
+
+
+def test_a_retry_restarts_the_output_but_a_replay_does_not(mesh: TemporaryMesh) -> None:
+    assert_restarts(stumble.submit())
+    assert_streams_once(report.submit())
+
+
+def test_the_test_helpers_stream_like_a_mesh() -> None:
+    with eager(app):
+        assert_restarts(stumble.submit())
+        assert_streams_once(report.submit())
+    with capture(app), pytest.raises(RefusedError, match="run_all"):
+        list(write.submit([1]).stream())
+    (ctx := FakeContext()).run(report)
+    assert ctx.streamed == REPORT
+
+
+def test_a_reader_and_a_writer_outlast_an_outage(mesh: TemporaryMesh, tmp_path: Path) -> None:
+    chunks = list(range(10))
+    handle = write.submit(chunks, str(tmp_path / "healed"))
+    items = iter(handle.stream())
+    first = next(item for item in items if item.type == "chunk")
+
+    mesh.restart(mesh.nodes[0])
+    (tmp_path / "healed").touch()
+
+    assert chunks_of([first, *items])[:10] == chunks
+
+
+def test_bad_input_is_rejected(mesh: TemporaryMesh) -> None:
+    with pytest.raises(ValueError, match="the limit is 65536"):
+        current_task().stream("x" * 65_535)
+    with pytest.raises(ValueError, match="chunk"):
+        current_task().stream(object())
+    with pytest.raises(RefusedError, match="after cannot be 5"):
+        app.handle("x").stream(after=5)
+    for handle, after, code in [
+        (app.handle("0" * 26), None, "not_found"),
+        (write.submit([]), "nonsense", "invalid_cursor"),
+    ]:
+        with pytest.raises(RefusedError) as rejection:
+            list(handle.stream(after=after))
+        assert rejection.value.code == code
+
+
+def test_a_full_buffer_drops_the_oldest_chunks_and_reports_the_gap(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(chunk_sender, "MAX_UNSENT_BYTES", 2 * (chunk_sender.OVERHEAD_BYTES + 1))
+    errors = [UnavailableError("redis_unavailable", "", retry_after=0.001)]
+    requests: list[AppendChunksRequest] = []
+
+    class Flaky(Connection):
+        async def read(self, method: Any, request: Any) -> None:
+            requests.append(request)
+            if errors:
+                raise errors.pop()
+
+    async def send() -> None:
+        sent = asyncio.Queue[Attempt]()
+        sender = chunk_sender.ChunkSender(connection, sent.put_nowait)
+        quiet, busy = (Attempt(TaskToRun(task_id=id), Lease(), print, print) for id in "qb")
+        for attempt, chunk in [(quiet, b"0"), (busy, b"1"), (busy, b"2"), (busy, b"3")]:
+            sender.add(attempt, chunk)
+        running = asyncio.create_task(sender.run())
+        assert [await sent.get(), await sent.get()] == [quiet, busy]
+        running.cancel()
+
+    connection = Flaky(["unused"], app.channels, timeout=60)
+    connection.run(send())
+    connection.close()
+
+    first, resent = requests
+    parts = [(one.task_id, one.sequence, list(one.chunks)) for one in first.attempts]
+    assert parts == [("q", 1, []), ("b", 1, ["2", "3"])] and resent == first
