@@ -23,6 +23,7 @@ export const PROBLEM_KINDS = [
   "no-worker",
   "growing-backlog",
   "stopped",
+  "blocked-key",
   "dead-letter-limit",
   "new-errors",
   "failing-queue",

@@ -22,6 +22,7 @@ import {
   evictionProblems,
   scheduleProblems,
 } from "../../queue/leader/attention/problems.js";
+import { blockedKeyProblems } from "../../queue/leader/attention/blocked-keys.js";
 import { StoppedTasks } from "../../queue/leader/attention/stopped-tasks.js";
 import { UnservedTasks, workerWaitMsOf } from "../../queue/leader/attention/unserved-tasks.js";
 
@@ -133,6 +134,7 @@ export class Attention {
       ...deadTasks.problems,
       ...evictionProblems(this.#leader.deadLetterEviction, nowMs),
       ...stopped,
+      ...(await blockedKeyProblems(reader, machine.queues)),
       ...scheduleProblems(machine, nowMs),
       ...backupProblems(this.#parts.registry.watch.records(), Date.now()),
     ];

@@ -144,7 +144,7 @@ export class TaskExplainer {
     queue,
     priority,
     concurrencyKey: key,
-  }: Task): Promise<Pick<WaitContext, "ahead" | "keyHeadId" | "isKeyHeadUnknown">> {
+  }: Task): Promise<Pick<WaitContext, "ahead" | "keyHeadId" | "keyRelease" | "isKeyHeadUnknown">> {
     const { queues, reader } = this.#node.redis;
     const tryRead = <T>(read: () => Promise<T>): Promise<T | undefined> =>
       unlessUnavailable(readCurrent(this.#node, read));
@@ -153,7 +153,8 @@ export class TaskExplainer {
     }
     // Keys are served round-robin, so the position in the queue does not predict the wait.
     const heads = await tryRead(() => reader.keyHeads([{ queue, key }]));
-    return { ahead: undefined, keyHeadId: heads?.[0]?.task.id, isKeyHeadUnknown: !heads };
+    const { task, releasedBy: keyRelease } = heads?.[0] ?? {};
+    return { ahead: undefined, keyHeadId: task?.id, keyRelease, isKeyHeadUnknown: !heads };
   }
 
   /** The entry that finished the task, from its last attempt or from the events while they are retained. */
@@ -206,6 +207,10 @@ export function stateReasons(
     case TaskStatus.DEAD:
       return explainDeath(task, finish, stored);
     case TaskStatus.CANCELLED:
+      if (error?.name === "ParentFailed")
+        return [
+          reason("parent_failed", `${error.message}; a retry of the parent continues it`, finish),
+        ];
       return error?.name === "DependencyFailed"
         ? [reason("dependency_failed", error.message, finish)]
         : [reason("cancelled", cancellationMessage(task), finish)];

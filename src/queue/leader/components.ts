@@ -26,6 +26,9 @@ import type { ResolvedLeaderParts } from "./leader-parts.js";
 import { MemoryMonitor } from "./redis-pipeline/memory-monitor.js";
 import { MeteredLog } from "./scheduler/metered-log.js";
 import { Operations } from "./requests/operations.js";
+import { ParentHolds } from "./scheduler/parent-holds.js";
+import { orderedQueuesOf } from "./scheduler/proposed-failures.js";
+import { ChildSweeper } from "./requests/child-sweeper.js";
 import { PrefetchCredit } from "./scheduler/prefetch-credit.js";
 import { PromotionClock } from "./scheduler/promotion-clock.js";
 import { RedisProgress } from "./redis-pipeline/redis-progress.js";
@@ -66,11 +69,13 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     () => (parts.slackMs?.() ?? 0) > 0,
   );
   const gates = new QueueGates(queues, table.tasks());
-  const pending = new PendingSet({
+  const parentHolds = new ParentHolds((queue) => pending.reloadQueue(queue));
+  const pending: PendingSet = new PendingSet({
     limits: parts.pendingLimits,
     gate: gates,
     agingMs: settings.agingMs,
     isServed: (line) => workers.serves(line),
+    isWithheld: (task) => parentHolds.withholds(task),
   });
   const promotions = new PromotionClock(now, () => proposalTrigger.request());
   const holds = new KeyHolds({
@@ -117,6 +122,7 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     pending,
     gates,
     holds,
+    parentHolds,
     promotions,
     // These components decide which worker gets each task.
     workers,
@@ -127,7 +133,12 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
   };
   const appliedIndex = (): number => parts.committedLog.appliedIndex();
   const transactions = new TransactionQueue({ ...scheduler, table, appliedIndex });
-  const proposer: EntryProposer = new EntryProposer({ ...parts, ...scheduler, transactions });
+  const proposer: EntryProposer = new EntryProposer({
+    ...parts,
+    ...scheduler,
+    transactions,
+    orderedQueuesOf: (commands) => orderedQueuesOf(commands, table, queues),
+  });
   return { ...scheduler, transactions, proposer };
 }
 
@@ -242,6 +253,7 @@ export function createRequestHandlers(
   const submissions = new Submissions(handlerParts);
   const operations = new Operations({ table: parts.operations, admission, reserve, proposer, now });
   return {
+    sweeper: new ChildSweeper({ ...shared, operations }),
     reserve,
     flowControl,
     types,

@@ -25,6 +25,7 @@ import { ResumableSuspensions } from "../state/resumable-suspensions.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
 import type { SubmissionDefaults } from "../../contract/input/define-task.js";
 import type { SubmissionReader } from "./requests/deduplicator.js";
+import type { SweepReader } from "./requests/child-sweeper.js";
 import type { QuotaReader } from "./requests/variable-quota.js";
 import type { Keyring } from "../../security/encryption/keyring.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
@@ -60,6 +61,7 @@ export interface LeaderReader
     SubmissionReader,
     DependencyReader,
     RetentionReader,
+    SweepReader,
     QuotaReader,
     Partial<Pick<TaskReader, "probeKeys">>,
     Pick<TaskReader, "deadlines" | "memory"> {}

@@ -42,11 +42,14 @@ export interface PendingSetOptions {
   readonly agingMs?: number | undefined;
   /** Whether a live worker, busy or not, can run the tasks of a line. Default: always. */
   readonly isServed?: ((line: LineId) => boolean) | undefined;
+  /** Whether a task that is next must leave memory instead of starting. Default: never. */
+  readonly isWithheld?: ((task: PendingTask) => boolean) | undefined;
 }
 
 export class PendingSet {
   readonly #limits: PendingLimits;
   readonly #isServed: (line: LineId) => boolean;
+  readonly #isWithheld: (task: PendingTask) => boolean;
   readonly #context: LineContext;
   readonly #levels: PriorityLevels;
   readonly #lines = new Map<string, Line>();
@@ -59,9 +62,16 @@ export class PendingSet {
   /** Whether the last listing is complete, and none of its lines was left in Redis or dropped since. */
   hasAllLines = false;
 
-  constructor({ limits = PENDING_LIMITS, gate, agingMs = 0, isServed }: PendingSetOptions = {}) {
+  constructor({
+    limits = PENDING_LIMITS,
+    gate,
+    agingMs = 0,
+    isServed,
+    isWithheld,
+  }: PendingSetOptions = {}) {
     this.#limits = limits;
     this.#isServed = isServed ?? (() => true);
+    this.#isWithheld = isWithheld ?? (() => false);
     this.#levels = new PriorityLevels(agingMs);
     this.#context = {
       gate: gate ?? new QueueGates(),
@@ -173,6 +183,7 @@ export class PendingSet {
       levels: this.#levels,
       gate: this.#context.gate,
       nowMs,
+      isWithheld: this.#isWithheld,
       take: this.#take,
     });
   }

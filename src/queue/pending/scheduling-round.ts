@@ -86,6 +86,7 @@ export interface SchedulingRoundParts {
   readonly levels: PriorityLevels;
   readonly gate: QueueGates;
   readonly nowMs: number;
+  readonly isWithheld: (task: PendingTask) => boolean;
   /** Removes the task from the pending set. */
   readonly take: (line: Line, task: PendingTask) => void;
 }
@@ -166,7 +167,10 @@ export class SchedulingRound {
       else if (isOverdue(choice.task, this.#parts.nowMs)) {
         this.#parts.take(choice.line, choice.task);
         this.#overdue.push(choice.task.id);
-      } else if (this.#parts.gate.isDebounceHeld(choice.task)) {
+      } else if (
+        this.#parts.gate.isDebounceHeld(choice.task) ||
+        this.#parts.isWithheld(choice.task)
+      ) {
         // It must not block its line. It is read from Redis again when the hold ends.
         this.#parts.take(choice.line, choice.task);
       } else return choice;

@@ -99,11 +99,21 @@ export class RedisAudit {
   async #sets(): Promise<string[]> {
     const { redis, keys } = this.#options;
     const lanes = await callRedis(() => redis.zrange(keys.lanes, 0, "-1"));
-    const { all, due, deadlines, held } = keys;
+    const { all, due, deadlines, held, unswept, deadHeads } = keys;
     const statusSets = [keys.scheduled, keys.running, keys.completed, keys.dead, keys.cancelled];
     const retentionSets = [keys.endedCompleted, keys.endedDead, keys.endedCancelled];
     const laneSets = lanes.map((lane) => keys.lane(lane));
-    return [all, due, ...statusSets, ...retentionSets, deadlines, held, ...laneSets];
+    return [
+      all,
+      due,
+      ...statusSets,
+      ...retentionSets,
+      deadlines,
+      held,
+      unswept,
+      deadHeads,
+      ...laneSets,
+    ];
   }
 }
 

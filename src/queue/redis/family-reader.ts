@@ -11,7 +11,7 @@ import { decryptDefinition, decryptTask } from "../../security/encryption/decryp
 import { DecryptionError } from "../../security/encryption/keyring.js";
 import { payloadText } from "../../wire/payload.js";
 import { readDescendants, type Relatives } from "./descendant-reader.js";
-import { readAll, readValues } from "./checked-reads.js";
+import { readAll, readOne, readValues } from "./checked-reads.js";
 import { runPipeline, Keyspace, chunksOf } from "./keyspace.js";
 import { decodeRunState, definitionOf, type RunState } from "./records/run-state.js";
 import { taskView } from "./records/task-view.js";
@@ -57,6 +57,11 @@ export class FamilyReader extends Keyspace {
   children(id: string, above: number, limit: number): Promise<IndexStep> {
     const { keys } = this;
     return readMerged(this, [keys.children(id)], { above, below: Infinity }, "oldest", limit);
+  }
+
+  /** The parents whose bound children have waited longest to be cancelled or continued. */
+  unswept(limit: number): Promise<string[]> {
+    return readOne<string[]>(this, "ZRANGE", this.keys.unswept, 0, limit - 1);
   }
 
   /** Like `children`, but includes shared children, at the sequence of the submission that adopted each. */

@@ -69,7 +69,7 @@ export const KEY_KINDS = {
   backlog: kind("backlog", "zset", INDEX, "pending tasks by lane, type, labels, concurrency key and sequence"),
   backlogApplied: kind("backlog:applied", "string", BOOKKEEPING, "the last log index that the backlog index reflects"),
   conversion: kind("backlog:rebuild", "hash", BOOKKEEPING, "progress of converting the data of an earlier release"),
-  keyOrder: kind("key-order", "zset", INDEX, "unfinished tasks that have a concurrency key, by queue, key and sequence"),
+  keyOrder: kind("key-order", "zset", INDEX, "tasks that block their concurrency key if it is ordered, by queue, key and sequence"),
   scheduled: kind("scheduled", "zset", INDEX, "tasks waiting for a start time or dependencies, by sequence"),
   due: kind("due", "zset", INDEX, "scheduled tasks by the time they may run, in milliseconds"),
   running: kind("running", "zset", INDEX, "running tasks, by sequence"),
@@ -106,6 +106,8 @@ export const KEY_KINDS = {
   releasing: kind("releasing", "zset", INDEX, "parents whose children are being released for retention"),
   /** The score is 0 if the branch is counted as closed; see descendants.lua. */
   staleBranches: kind("stale-branches", "zset", INDEX, "tasks whose ancestors have yet to count their descendants"),
+  unswept: kind("unswept", "zset", INDEX, "failed or retried tasks whose bound children have yet to be cancelled or continued"),
+  deadHeads: kind("dead-heads", "zset", INDEX, "dead tasks that hold their ordered key, by sequence"),
   noticed: kind("noticed", "zset", INDEX, "tasks with a replay notice; only release 0.6 and earlier add to it"),
   /** The score is 1 if the task is completed. */
   settling: kind("settling", "zset", INDEX, "finished tasks whose dependents have not been updated yet"),

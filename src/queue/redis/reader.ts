@@ -240,6 +240,11 @@ export class TaskReader extends TaskSearch {
     });
   }
 
+  /** The newest dead tasks that hold their ordered key, newest first. */
+  deadHeads(limit: number): Promise<string[]> {
+    return readOne<string[]>(this, "ZRANGE", this.keys.deadHeads, 0, limit - 1, "REV");
+  }
+
   /** Queues and priorities that have a pending task. */
   async pendingQueues(): Promise<readonly PendingLane[]> {
     const names = await readOne<string[]>(this, "ZRANGE", this.keys.lanes, 0, -1);

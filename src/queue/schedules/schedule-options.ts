@@ -22,6 +22,8 @@ const FOLLOWING = [
 export interface TaskDefaults {
   /** @throws QueueError "invalid_field" */
   applyDefaults(request: SubmitTaskRequest): TaskDefinition;
+  /** @throws QueueError "invalid_field", "forbidden" */
+  alertOf(request: SubmitTaskRequest): TaskDefinition | undefined;
 }
 
 /** The task that an occurrence would submit now. */
@@ -39,7 +41,23 @@ export function currentTaskOf(
     // Another application has since declared the type in its own queue.
     current = defaults.applyDefaults({ ...request, queue: task.queue });
   }
-  return { ...task, ...Object.fromEntries(FOLLOWING.map((name) => [name, current[name]])) };
+  const following = Object.fromEntries(FOLLOWING.map((name) => [name, current[name]]));
+  const alert = currentAlertOf({ ...request, queue: current.queue }, task, defaults);
+  return { ...task, ...following, onDead: alert?.type, alert };
+}
+
+function currentAlertOf(
+  request: SubmitTaskRequest,
+  stored: TaskDefinition,
+  defaults: TaskDefaults,
+): TaskDefinition | undefined {
+  try {
+    return defaults.alertOf(request);
+  } catch (error) {
+    if (!(error instanceof QueueError)) throw error;
+    // Its type has since moved to several queues, or out of the scope of the schedule's author.
+    return stored.alert;
+  }
 }
 
 /**

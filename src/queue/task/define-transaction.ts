@@ -252,6 +252,7 @@ class Definer {
     const isPlain =
       request.after.length === 0 && request.parent === "" && request.deadlineMs === undefined;
     requireThat(isPlain, "submit.request", "cannot have after, parent or deadlineMs");
+    requireThat(request.onDead === undefined, "submit.request", "cannot have onDead");
     // The leader assigns an ordinary submission with such a key before Redis has seen the transactions ahead of it.
     const hasNoKey = request.idempotencyKey === "";
     requireThat(hasNoKey, "submit.request", "cannot have an idempotencyKey: use a session");

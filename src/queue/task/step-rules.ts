@@ -194,6 +194,8 @@ export function isQueueable(name: string): boolean {
 export function suspensionProblem(suspension: Suspension): string | undefined {
   const { sleeps, events, retries, childIds, children, descendants, snoozeMs } = suspension;
   if (descendants === true && !children) return "descendants requires children";
+  if (suspension.failFast === true && (!children || descendants === true))
+    return "fail_fast requires children, and cannot be combined with descendants";
   if (suspension.knownEvents === undefined && retries.length + childIds.length > 0)
     return "retries and child_ids require known_events";
   const names = [...sleeps, ...events, ...retries];

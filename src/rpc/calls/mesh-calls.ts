@@ -35,6 +35,7 @@ import { unavailable } from "./mesh-rejection.js";
 import { readNodeLog } from "./node-log.js";
 import { requirePresent } from "./responses.js";
 import { batchSender, SubmissionBatcher, type SubmissionTracing } from "./submission-batcher.js";
+import { version9OptionOf, withVersionCheck } from "./submission-versions.js";
 import { needsRedis } from "./submission-lanes.js";
 import type { RecentSubmissions } from "./recent-submissions.js";
 import { submitIndividually, type SubmitAll, type SubmitOutcome } from "./submission-outcome.js";
@@ -97,7 +98,7 @@ export class MeshCalls {
 
   #openLane(maxWaitMs: number): Lane {
     const { recent, spans } = this.#deps;
-    const send = batchSender(this.#caller);
+    const send = withVersionCheck(batchSender(this.#caller), this.#caller);
     const batcher = new SubmissionBatcher(spans?.wrapSend(send) ?? send, {
       maxWaitMs,
       outage: this.outage,
@@ -139,6 +140,16 @@ export class MeshCalls {
     if (right !== "read") return invoke();
     const slots = scans === true ? this.#scanSlots : this.#readSlots;
     return this.#withSlot(slots, limits, invoke, this.#caller.outageFor(name));
+  }
+
+  /** Like a wait for a result, it holds no slot. @throws MeshRejection */
+  async readStreams(
+    request: RequestOf<"readStreams">,
+    signal: AbortSignal,
+  ): Promise<ResponseOf<"readStreams">> {
+    await this.#caller.requireVersion(VERSION_9, "stream", { signal });
+    const tryMs = request.waitMs + WAIT_SLACK_MS;
+    return this.#caller.invoke("readStreams", request, { signal, tryMs });
   }
 
   /** Reads the log of the node that the request names. */
@@ -238,6 +249,8 @@ export class MeshCalls {
     limits: CallLimits = {},
   ): Promise<SubmitTaskResponse[]> {
     const { recent, spans } = this.#deps;
+    const option = version9OptionOf(tasks);
+    if (option !== undefined) await this.#caller.requireVersion(VERSION_9, option, limits);
     const sender = { caller: this.#caller, sender: this.#atomicSender };
     const batch = new GatheredBatch(tasks.length, (items) => sendAtomic(sender, items, limits));
     const responses = tasks.map((task, position) => {
@@ -377,5 +390,8 @@ function version9FieldOf(name: UnaryName, request: object): string | undefined {
     request;
   if (ifRevision !== undefined) return "ifRevision";
   if (name === "previewTasks") return "preview";
+  if (name === "putSchedule") return version9OptionOf([(request as RequestOf<typeof name>).task]);
+  if (name === "syncSchedules")
+    return version9OptionOf((request as RequestOf<typeof name>).schedules.map(({ task }) => task));
   return asOfMs === undefined ? undefined : "asOfMs";
 }

@@ -5,7 +5,7 @@ import { positionAfter, type WatchRequest, type WatchStep } from "../../rpc/call
 import { type AttemptOutcomeWord, outcomeName, statusName } from "../../contract/resources/task.js";
 import type { WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
 import { linkedAbortController } from "../../platform/timers/linked-abort.js";
-import { toClientError, invalidField, UnavailableError } from "../../rpc/calls/client-errors.js";
+import { toClientError, invalidField, RefusedError } from "../../rpc/calls/client-errors.js";
 import {
   validateOptions,
   NAME,
@@ -84,7 +84,7 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
     }
   }
 
-  /** @throws UnavailableError "events_gone" if missed changes are no longer retained */
+  /** @throws RefusedError "events_gone" if missed changes are no longer retained */
   async *[Symbol.asyncIterator](): AsyncGenerator<TaskChange, void, void> {
     try {
       await this.ready();
@@ -93,7 +93,7 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
         const { value } = step;
         if (value.kind === "reset") {
           const message = "the watch missed changes that are no longer retained";
-          throw new UnavailableError("events_gone", message);
+          throw new RefusedError("events_gone", message);
         }
         for (const change of value.changes) yield changeFrom(change);
         step = await this.#steps.next();

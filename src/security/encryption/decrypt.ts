@@ -4,6 +4,7 @@
 import type { ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import type { Task, TaskDefinition, TaskError } from "../../gen/mesh/v1/task.js";
 import type { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
+import { hasEncryptedMessage, withPlainMessage } from "./alert-data.js";
 import {
   mapErrorTexts,
   type DataOwner,
@@ -20,7 +21,7 @@ import {
 import { DecryptionError, type Keyring } from "./keyring.js";
 import { type Payload, payloadText } from "../../wire/payload.js";
 
-type TaskInput = DataOwner & Pick<TaskDefinition, "data" | "metadata">;
+type TaskInput = DataOwner & Pick<TaskDefinition, "data" | "metadata" | "alertFor">;
 type Decrypt = (text: string, context: EncryptionContext) => string;
 
 /**
@@ -160,8 +161,11 @@ export function decryptLine(taskId: string, line: TaskLogLine, keyring: Keyring)
   return { ...line, message, fields: decryptor.failure === undefined ? fields : "" };
 }
 
-function hasEncryptedInput({ data, metadata }: TaskInput): boolean {
-  return isEncrypted(data) || Object.values(metadata).some(isEncrypted);
+function hasEncryptedInput(input: TaskInput): boolean {
+  const { data, metadata } = input;
+  return (
+    isEncrypted(data) || Object.values(metadata).some(isEncrypted) || hasEncryptedMessage(input)
+  );
 }
 
 function decryptInput(
@@ -174,7 +178,7 @@ function decryptInput(
     plainText(text, inputContext(input, metadataField(name))),
   ]);
   return {
-    data: json(payloadText(input.data), inputContext(input, FIELD.data)),
+    data: json(withPlainMessage(input, plainText), inputContext(input, FIELD.data)),
     metadata: Object.fromEntries(metadata) as Record<string, string>,
   };
 }

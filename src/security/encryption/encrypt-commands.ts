@@ -36,7 +36,7 @@ import type {
 } from "../../gen/mesh/v1/transaction.js";
 
 export function encryptBatch(
-  { atMs, commands, version }: CommandBatch,
+  { atMs, commands, version, orderedQueues }: CommandBatch,
   keyring: Keyring,
 ): CommandBatch {
   return {
@@ -44,6 +44,7 @@ export function encryptBatch(
     commands: commands.map(({ kind }) => ({ kind: encryptCommand(kind, keyring) })),
     version,
     encrypted: keyring.isEnabled || undefined,
+    orderedQueues,
   };
 }
 

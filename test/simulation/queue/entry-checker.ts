@@ -86,6 +86,8 @@ export class EntryChecker {
       {
         isRemoved: (id) => !this.#states.has(id),
         isSuspended: (id) => this.#states.get(id)?.suspension !== undefined,
+        alertsOf: (id) =>
+          [...this.#states.values()].map(definitionOf).filter(({ alertFor }) => alertFor === id),
         isApplied: (call, position) => results[calls.indexOf(call)]?.[position]?.applied === true,
       },
       proposal,
@@ -161,6 +163,7 @@ export class EntryChecker {
         state.options.hasUndos === true,
         task.steps.hasUndos && !task.steps.isRollingBack,
       );
+    compare("hold on the key", state.options.holdsKey === true, task.holdsKey);
     compare("attempt count", state.attempts, task.attempts);
     compare("priority", state.priority, task.priority);
     compare("data", state.data || this.#texts.get(KEYS.data(id)), task.data);

@@ -9,6 +9,8 @@ export const SEEDS = [
   ...Array.from({ length: 4 }, (_, offset) => 100 + 6 * offset),
   // These have sagas.
   ...Array.from({ length: 5 }, (_, offset) => 54 + 6 * offset),
+  // These have alerts, bound children and blocked keys.
+  ...Array.from({ length: 4 }, (_, offset) => 104 + 6 * offset),
 ];
 
 /**

@@ -14,6 +14,8 @@ const MAX_FINISH_MS = 60_000;
 /** What the leader owes a task right now. */
 function dutyTo(task: Task, { model, workers }: World): string | undefined {
   const nowMs = Date.now();
+  if (task.isDoomed) return "cancelled with its parent";
+  if (task.isOrphaned && task.parent?.isFinished === false) return "continued with its parent";
   if (task.isFinished) {
     const isAwaited =
       task.isAwaited && model.tasks.where(({ waitsFor }) => waitsFor.includes(task)).length > 0;
@@ -71,6 +73,9 @@ export async function finishAllWork(world: World): Promise<void> {
     await time.advance(SAMPLE_MS);
     const tasks = model.tasks.where((task) => !task.isFinished);
     if (world.unfinished.size === 0) for (const task of tasks) unblock(world, task);
+    const deadHeads = model.tasks.where((task) => model.tasks.blocksOthers(task));
+    if (world.unfinished.size === 0)
+      for (const task of deadHeads) world.track("unblock", cancel(world, task));
     const remaining = [
       ...[...world.unfinished].map(({ name }) => name),
       ...tasks.map(({ id, status }) => `${id} (${status})`),

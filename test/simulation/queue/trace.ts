@@ -6,6 +6,7 @@ import { BULLMQ_ACTIONS } from "./workload/bullmq.js";
 import { CELERY_ACTIONS } from "./workload/celery.js";
 import { COUNTER_ACTIONS } from "./workload/counters.js";
 import { DAMAGE_ACTIONS } from "./workload/damage.js";
+import { FAILURE_ACTIONS } from "./workload/failures.js";
 import { FULL_REDIS_ACTIONS } from "./workload/full-redis.js";
 import { KEYED_ACTIONS } from "./workload/keyed.js";
 import { RACE_ACTIONS } from "./workload/races.js";
@@ -34,7 +35,13 @@ const MIXED: Actions = {
   ...COUNTER_ACTIONS,
   ...SHARED,
 };
-export const ACTIONS: Actions = { ...MIXED, ...SAGA_ACTIONS, ...JOURNAL_ACTIONS, ...KEYED_ACTIONS };
+export const ACTIONS: Actions = {
+  ...MIXED,
+  ...SAGA_ACTIONS,
+  ...JOURNAL_ACTIONS,
+  ...KEYED_ACTIONS,
+  ...FAILURE_ACTIONS,
+};
 const WORKLOADS = [
   TASK_ACTIONS,
   { ...BULLMQ_ACTIONS, ...CELERY_ACTIONS },
@@ -70,7 +77,7 @@ function drawNames(random: Prng, workload: Actions): string[] {
       "drainFullRedis",
       name,
     ]);
-  if (workload === SAGA_ACTIONS)
+  if (workload === SAGA_ACTIONS || workload === FAILURE_ACTIONS)
     return draw(random, { ...TASK_ACTIONS, ...SHARED }, oneOf(random, 8, 16, 24)).flatMap(
       (name) => [oneOf(random, ...Object.keys(workload)), name],
     );
@@ -92,7 +99,10 @@ export function generateTrace(seed: number): Trace {
   const sagas = seed % 200 >= 100 ? JOURNAL_ACTIONS : SAGA_ACTIONS;
   // Half of the seeds for the predictor add under keys.
   const hasKeys = workload === COUNTER_ACTIONS && seed % 200 >= 100;
-  const names = drawNames(random, hasSagas ? sagas : hasKeys ? KEYED_ACTIONS : workload);
+  // Half of the seeds with native tasks and workflows have failures with effects instead.
+  const hasFailures = workload === WORKLOADS[2] && seed % 200 >= 100;
+  const special = hasSagas ? sagas : hasKeys ? KEYED_ACTIONS : hasFailures && FAILURE_ACTIONS;
+  const names = drawNames(random, special || workload);
   // The position keeps the seeds distinct, and with them the IDs that the steps generate.
   return {
     seed,

@@ -74,14 +74,16 @@ export class ScopedCaller {
   }
 
   /**
-   * Names the queue of a task that has none, so that the type's defaults cannot move it out of the scope.
+   * Names the queue of a task that has none, so that the type's defaults cannot move it out of the scope. The leader
+   * checks the queue of its alert.
    * @throws QueueError "forbidden"
    */
   inOwnQueue(task: SubmitTaskRequest, field?: string): SubmitTaskRequest {
     this.requireQueue(task.queue, field);
-    return this.queues === undefined || task.queue !== ""
-      ? task
-      : { ...task, queue: DEFAULT_QUEUE };
+    const { queues } = this;
+    if (queues === undefined) return task;
+    const onDead = task.onDead && { ...task.onDead, within: [...queues] };
+    return { ...task, queue: task.queue || DEFAULT_QUEUE, onDead };
   }
 
   /** @throws QueueError "not_found", also for a task in another queue */

@@ -59,10 +59,11 @@ export class DeadlineMonitor {
 
   /** Records the deadlines of the tasks that an entry submits. */
   trackEntry({ tasks, index }: ProposedTasks): void {
-    for (const task of tasks) if (task.deadlineMs > 0) this.#track(deadlineAtMs(task), index);
+    for (const task of tasks) if (task.deadlineMs > 0) this.track(deadlineAtMs(task), index);
   }
 
-  #track(atMs: number, index: number): void {
+  /** Records a deadline that Redis has once it has applied the entry at `index`. */
+  track(atMs: number, index: number): void {
     this.#lastSubmitIndex = Math.max(this.#lastSubmitIndex, index);
     if (atMs >= this.#nextCheckAtMs) return;
     this.#nextCheckAtMs = atMs;

@@ -20,6 +20,7 @@ import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import type { SpeculativeState } from "../scheduler/speculative-state.js";
 import type { LeaderLogger, LeaderReader } from "../leader-parts.js";
 import type { MemoryMonitor } from "./memory-monitor.js";
+import { MAX_UNSWEPT, type ParentHolds } from "../scheduler/parent-holds.js";
 import type { PromotionClock } from "../scheduler/promotion-clock.js";
 import type { CommittedLog, RedisSyncEvents, SyncState } from "./redis-sync.js";
 import type { Retention } from "./retention.js";
@@ -40,6 +41,7 @@ export interface RedisProgressParts {
   readonly backlog: Backlog;
   readonly affinity?: Pick<Affinity, "tryHold">;
   readonly speculativeState: SpeculativeState;
+  readonly parentHolds: ParentHolds;
   readonly promotions: PromotionClock;
   readonly verdicts: Verdicts;
   readonly transactions?: TransactionQueue;
@@ -69,6 +71,7 @@ export class RedisProgress implements RedisSyncEvents {
   #state: SyncState = { kind: "in-sync" };
   /** Bounded by the submissions in flight. */
   readonly #waiters = new IndexWaiters();
+  #hasSweepReports = false;
   #closed = false;
   #caughtUp: Promise<void> | undefined;
   /** Resolves `caughtUp` for the rest of the term. */
@@ -154,6 +157,8 @@ export class RedisProgress implements RedisSyncEvents {
     const { transactions, proposer, backlog } = this.#parts;
     if (transactions?.redisReached(redisIndex, proposer.lastIndex) === true) backlog.invalidate();
     if (transactions?.needsEntry === true) proposalTrigger.request();
+    if (!backlog.isLoaded) this.#parts.parentHolds.invalidate();
+    this.#parts.parentHolds.redisReached(redisIndex);
     retention.redisReached(redisIndex);
     deadlines.redisReached(redisIndex);
     dependencies.redisReached(redisIndex);
@@ -174,6 +179,11 @@ export class RedisProgress implements RedisSyncEvents {
     const { backlog, committedLog, deadlines, dependencies, promotions, reader } = this.#parts;
     await this.occurrences.resolve(redisIndex);
     const isFirstRead = !backlog.isLoaded;
+    if (isFirstRead || this.#hasSweepReports) {
+      this.#hasSweepReports = false;
+      const read = () => reader.family.unswept(MAX_UNSWEPT);
+      this.#parts.parentHolds.load(await reader.readAtIndex(redisIndex, read));
+    }
     const hasUnappliedEntries = (): boolean =>
       this.#closed || committedLog.appliedIndex() > redisIndex;
     await backlog.refill(redisIndex, hasUnappliedEntries);
@@ -211,9 +221,13 @@ export class RedisProgress implements RedisSyncEvents {
     verdicts.record(outcome);
     this.#parts.transactions?.handleOutcome(outcome);
     this.#parts.dependencies.handleOutcome(outcome);
+    this.#parts.parentHolds.recordReported(outcome.sweeps ?? []);
+    this.#hasSweepReports ||= outcome.sweeps !== undefined;
     if (outcome.wakeAtMs !== undefined) this.#parts.promotions.schedule(outcome.wakeAtMs);
     for (const key of outcome.releasedKeys) this.#parts.backlog.checkHead(key);
     for (const task of outcome.promoted) {
+      // The leader has not seen the submission of an alert.
+      if (task.deadlineAtMs > 0) this.#parts.deadlines.track(task.deadlineAtMs, outcome.index);
       if (speculativeState.isTakenSince(task.id, outcome.index)) continue;
       const promoted = pendingFromRedis(task);
       if (promoted.place !== undefined) this.#prepareListed(promoted);

@@ -2,7 +2,7 @@
 // majority.
 import { checkAtomicSize, itemError } from "../../../contract/input/atomic-batch.js";
 import { ulid } from "ulid";
-import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
+import type { TaskDefinition, TypeDefaults } from "../../../gen/mesh/v1/task.js";
 import {
   type EditTaskRequest,
   SubmitTaskRequest,
@@ -28,6 +28,7 @@ import {
 } from "../../../contract/input/define-task.js";
 import type { Admission } from "./admission.js";
 import type { Reserve, Write } from "./reserve.js";
+import { alertRequestOf, defineAlert } from "./alerts.js";
 import { AtomicBatches } from "./atomic-batches.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import { type FlowController, type ReleaseSlice } from "./flow-controller.js";
@@ -55,7 +56,7 @@ import {
   type SubmissionResponsesParts,
 } from "./submission-responses.js";
 import type { Verdicts } from "../redis-pipeline/verdicts.js";
-import { VERSION_9 } from "../../../contract/input/mesh-versions.js";
+import { notUpgraded, VERSION_9 } from "../../../contract/input/mesh-versions.js";
 import { isRollback } from "../../state/assignment-rules.js";
 
 export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesParts {
@@ -110,6 +111,9 @@ interface Call {
   /** Resolves once the slices so far have been proposed. */
   proposed: Promise<void> | undefined;
 }
+
+/** The children of a task that is further below a failed one can start until the sweeps reach an ancestor. */
+const MAX_BOUND_ANCESTORS = 8;
 
 /** A placeholder until the item has a result. */
 const NO_RESULT: SubmitTaskResult = { outcome: undefined };
@@ -340,6 +344,16 @@ export class Submissions {
     return defineTask(declarations.withDefaults(request), ulid(), 0, defaults);
   }
 
+  /** The alert of a submission, if it has one. @throws QueueError "invalid_field", "forbidden" */
+  alertOf(request: SubmitTaskRequest): TaskDefinition | undefined {
+    const { onDead } = this.#parts.declarations.withDefaults(request);
+    return onDead && this.#defineAlert(onDead);
+  }
+
+  #defineAlert(onDead: TypeDefaults): TaskDefinition {
+    return defineAlert(onDead, (request) => this.applyDefaults(request));
+  }
+
   staleFenceError(parent: string, fence: number): QueueError | undefined {
     return staleFenceError(this.#parts, parent, fence);
   }
@@ -350,28 +364,42 @@ export class Submissions {
   }
 
   #define(submitted: SubmitTaskRequest, nowMs: number): TaskDefinition {
-    const { defaults, declarations, types, onAccepted, recoveredIndex = 0 } = this.#parts;
+    const { defaults, declarations, onAccepted, recoveredIndex = 0 } = this.#parts;
     const id = submitted.id === "" ? ulid(nowMs) : submitted.id;
-    const definition = defineTask(declarations.withDefaults(submitted), id, nowMs, defaults);
+    const request = declarations.withDefaults(submitted);
+    const definition = defineTask(request, id, nowMs, defaults);
     // An earlier leader would drop it, and so store another definition.
     if (this.#parts.version() < VERSION_9) definition.origin = undefined;
     // A child from before a recovery could depend on steps, or belong to a parent, that the recovery discarded.
     const { parentFence = Infinity } = submitted;
     if (parentFence <= recoveredIndex) throw attemptFinishedError(definition.parent, parentFence);
-    if (
-      submitted.acceptsUnknownType !== true &&
-      !types.accepts(definition.type, definition.queue, definition.requires)
-    ) {
-      throw new QueueError("unknown_type", types.rejectionMessage(definition.type), {
-        field: "type",
-      });
+    this.#requireKnown(submitted, definition, "type");
+    const { onDead } = request;
+    const newField = onDead ? "onDead" : definition.onParentFailure && "onParentFailure";
+    if (newField && this.#parts.version() < VERSION_9) throw notUpgraded(newField, VERSION_9);
+    if (onDead !== undefined) {
+      const alertRequest = alertRequestOf(onDead);
+      definition.alert = this.#defineAlert(onDead);
+      this.#requireKnown(alertRequest, definition.alert, "onDead");
+      onAccepted(alertRequest);
     }
     onAccepted(submitted);
     // A parent that is rolling back runs again immediately, but a child of its aborted attempt is still late.
     const parent = definition.parent === "" ? undefined : this.#parts.table.get(definition.parent);
     if (isRollback(parent) && parentFence < (parent?.fence ?? 0))
       definition.placement = { late: true, ordered: false, parentOrdered: false };
+    if (definition.onParentFailure !== undefined) {
+      const ancestors = [definition.parent, ...(parent?.assignment.boundTo?.ids ?? [])];
+      definition.boundTo = { ids: [...new Set(ancestors)].slice(0, MAX_BOUND_ANCESTORS) };
+    }
     return withFamilyRules(definition);
+  }
+
+  #requireKnown(request: SubmitTaskRequest, task: TaskDefinition, field: string): void {
+    const { types } = this.#parts;
+    if (request.acceptsUnknownType === true || types.accepts(task.type, task.queue, task.requires))
+      return;
+    throw new QueueError("unknown_type", types.rejectionMessage(task.type), { field });
   }
 
   /**

@@ -7,6 +7,7 @@ import type {
   ExpireCommand,
   Finish,
   OperateCommand,
+  QueueNames,
   Release,
 } from "../../../gen/mesh/v1/command.js";
 import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
@@ -29,6 +30,7 @@ import {
   OutgoingCommands,
   type WholeSubmit,
 } from "./outgoing-commands.js";
+import type { ParentHolds } from "./parent-holds.js";
 import type { PromotionClock } from "./promotion-clock.js";
 import {
   EntryTransactions,
@@ -90,6 +92,9 @@ export interface EntryProposerParts {
   /** Default: transactions are rejected. */
   readonly transactions?: TransactionQueue;
   readonly predictor?: TransactionPredictor;
+  readonly parentHolds?: Pick<ParentHolds, "recordProposed">;
+  /** See `CommandBatch.orderedQueues`. Default: none. */
+  readonly orderedQueuesOf?: (commands: readonly Command[]) => QueueNames | undefined;
   readonly promotions: PromotionClock;
   /** Records why each task was assigned to its node. */
   readonly placements: Placements;
@@ -273,11 +278,15 @@ export class EntryProposer {
         commands.push(...transactions.take(entry, isAfterAssignments));
     };
     addTransactions(false);
+    this.#parts.parentHolds?.recordProposed(commands, index);
     commands.push(...this.#promote(index, atMs), ...this.#assign(index, atMs));
     addTransactions(true);
     if (commands.length === 0) return undefined;
+    // An earlier leader would run the tasks behind a dead one.
+    const orderedQueues =
+      this.#version < VERSION_9 ? undefined : this.#parts.orderedQueuesOf?.(commands);
     // Redis applies the rules of the version that an entry names. See old-formats/rules.ts.
-    const batch = { atMs, commands, version: this.#version };
+    const batch = { atMs, commands, version: this.#version, orderedQueues };
     this.#append(index, batch, { ...outgoing, waiting: [...outgoing.waiting, ...entry.waiting] });
     if (!this.#outgoing.isEmpty || transactions?.needsEntry === true) proposalTrigger.request();
     return {
@@ -366,6 +375,7 @@ export class EntryProposer {
     const commands: Command[] = assigns.map((value) => ({ kind: { $case: "assign", value } }));
     if (overdue.length > 0) {
       commands.push({ kind: { $case: "overdue", value: { taskIds: [...overdue] } } });
+      this.#parts.parentHolds?.recordProposed(commands, index);
       proposalTrigger.request();
     }
     return commands;

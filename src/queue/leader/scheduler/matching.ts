@@ -191,6 +191,7 @@ function assignmentOf(task: PendingTask): Assignment {
     resumed: task.resumed,
     mutable: task.mutable,
     rollbackStatus: task.rollbackStatus,
+    boundTo: task.boundTo,
     place: task.place,
     runAtMs: task.runAtMs,
     deadlineAtMs: task.deadlineAtMs,

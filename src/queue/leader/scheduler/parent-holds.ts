@@ -1,5 +1,5 @@
 // Keeps bound children, which are cancelled if their parent fails, from starting until that has happened. It also
-// keeps a retried parent from starting until they continue. supervisor/child-sweeper.ts does both.
+// keeps a retried parent from starting until they continue. requests/child-sweeper.ts does both.
 //
 // A hold begins when the failure is proposed, because the slot that the parent frees could start a child.
 import type { Command } from "../../../gen/mesh/v1/command.js";

@@ -2,7 +2,6 @@
 // is proposed is no longer pending, and a slot whose release is proposed is free. If a proposal is lost, the
 // leader closes, and the next one starts from the log. state/assignment-rules.ts defines which attempt a
 // command ends.
-import type { QueueRetention } from "../../../gen/mesh/v1/queue.js";
 import type {
   AssignCommand,
   Command,
@@ -164,7 +163,7 @@ export class SpeculativeState {
 
   /** Returns the task with the details about its queue and parent that Redis needs to apply the next entry. */
   withPlacement(submitted: TaskDefinition): TaskDefinition {
-    const task = withQueueRetention(submitted, this.#parts.gates.retentionOf(submitted.queue));
+    const task = withQueueRetention(submitted, this.#parts.gates);
     if (task.joinsParent !== true) return task;
     const parent = this.#parts.table.get(task.parent)?.assignment;
     const late =
@@ -376,10 +375,10 @@ export class SpeculativeState {
   }
 }
 
-function withQueueRetention(
-  task: TaskDefinition,
-  rule: QueueRetention | undefined,
-): TaskDefinition {
+function withQueueRetention(submitted: TaskDefinition, gates: QueueGates): TaskDefinition {
+  const { alert, queue } = submitted;
+  const task = alert ? { ...submitted, alert: withQueueRetention(alert, gates) } : submitted;
+  const rule = gates.retentionOf(queue);
   if (rule === undefined) return task;
   const { completedMs, deadMs, completedCount, deadCount } = rule;
   const countedByQueue = (completedCount ?? deadCount) !== undefined || undefined;

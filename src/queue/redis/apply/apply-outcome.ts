@@ -71,6 +71,8 @@ export interface ApplyOutcome {
   readonly contradictions: readonly Contradiction[];
   /** Finished tasks that have waiting dependents. A Settle command should follow. */
   readonly settling: readonly string[];
+  /** Parents that have become unswept or swept, if there are any. */
+  readonly sweeps?: readonly string[] | undefined;
   /** Concurrency keys that a task has stopped blocking. */
   readonly releasedKeys: readonly QueueKey[];
   /** One verdict for each step or event of the entry, if it has any. */
@@ -105,6 +107,7 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
       return [asText(write[WRITE_RESULT.ID]), asNumber(write[WRITE_RESULT.OUTCOME])] as const;
     });
     const transactions = asArray(fields[OUTCOME.TRANSACTIONS] ?? []).map(asBytes);
+    const sweeps = asArray(fields[OUTCOME.SWEEPS]).map(asText);
     return {
       transactions: transactions.length > 0 ? transactions : undefined,
       evicted: transactions.length > 0 ? asArray(fields[OUTCOME.EVICTED]).map(asText) : undefined,
@@ -130,6 +133,7 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
       ),
       contradictions: asArray(fields[OUTCOME.CONTRADICTIONS]).map(decodeContradiction),
       settling: asArray(fields[OUTCOME.SETTLING]).map(asText),
+      sweeps: sweeps.length > 0 ? sweeps : undefined,
       stepVerdicts: verdicts.length > 0 ? verdicts : undefined,
       variableWrites: writes.length > 0 ? writes : undefined,
       wakeAtMs: wakeTimes.length > 0 ? wakeTimes.reduce((a, b) => Math.min(a, b)) : undefined,

@@ -45,6 +45,7 @@ import { factOf } from "../../../contract/workflow/journal.js";
 import {
   ASSIGN,
   ASSIGN_ITEM,
+  CANCEL_CAUSE,
   CLIENT_COMMAND,
   COMMAND,
   COMMAND_KIND,
@@ -125,7 +126,8 @@ export function encodeEntries(entries: readonly CommittedEntry[]): EncodedEntrie
     w.sequence = index * MAX_TASKS_PER_ENTRY;
     w.version = version;
     for (const command of commands) writeCommand(w, command, atMs);
-    w.number(version);
+    w.number(version).number(w.sequence - index * MAX_TASKS_PER_ENTRY);
+    w.texts(batch?.orderedQueues?.names ?? []);
   }
   return { packed: w.finish(), payloads: w.payloads };
 }
@@ -176,7 +178,9 @@ function writeCommand(w: EntryWriter, kind: RedisCommand, atMs: number): void {
     case "settle":
       w.array(SETTLE.LENGTH)
         .number(COMMAND_KIND.SETTLE)
-        .number(Math.min(kind.value.limit, MAX_SETTLED));
+        .number(Math.min(kind.value.limit, MAX_SETTLED))
+        .texts(kind.value.swept?.ids ?? [])
+        .number(kind.value.swept?.readAt ?? 0);
       break;
     case "expire":
       writeExpire(w, kind.value);
@@ -277,7 +281,7 @@ function writeReleases(w: PackedWriter, allReleases: readonly Release[]): void {
     if (knownEvents === undefined) w.boolean(false);
     else {
       w.array(JOURNAL_WAITS.LENGTH).number(knownEvents).texts(childIds).texts(retries);
-      w.boolean(suspension.isFinal === true);
+      w.boolean(suspension.isFinal === true).boolean(suspension.failFast === true);
     }
   }
 }
@@ -315,6 +319,8 @@ function writeOperate(w: EntryWriter, operate: OperateCommand): void {
   if (inner.$case === "retry") writeRetryFlags(w, inner.value);
   else if (inner.$case === "cancel" && inner.value.skipsUndos === true) w.boolean(true);
   else if (inner.$case === "cancel" && inner.value.root !== undefined) w.text(inner.value.root);
+  else if (inner.$case === "cancel" && inner.value.hasParentFailed === true)
+    w.number(CANCEL_CAUSE.PARENT_FAILED);
   else if (inner.$case === "edit") writeEdit(w, inner.value);
   else w.boolean(inner.$case === "drop" && inner.value.anyFinished === true);
 }
@@ -402,7 +408,8 @@ function isLarge(data: Payload): boolean {
 
 function writeSubmitItem(writer: EntryWriter, task: TaskDefinition, externalId?: string): void {
   const isStoredSeparately = isLarge(task.data);
-  const inline = isStoredSeparately ? { ...task, data: "" } : task;
+  const plain = task.alert === undefined ? task : { ...task, alert: undefined };
+  const inline = isStoredSeparately ? { ...plain, data: "" } : plain;
   const stored =
     externalId && writer.version >= RULE.COMPACT_LISTINGS
       ? abbreviated(inline, externalId)

@@ -6,7 +6,11 @@ import { group, record } from "./define-layout.js";
 // Commands. A DATA_POSITION is that of large data among the payload arguments, or 0 if the definition has the data.
 
 /** An entry follows the rules of its mesh VERSION. See old-formats/rules.ts. */
-export const ENTRY = record("INDEX AT_MS COMMANDS VERSION");
+export const ENTRY = record(
+  "INDEX AT_MS COMMANDS VERSION",
+  "SUBMISSIONS", // the number of sequences that it has used
+  "ORDERED_QUEUES",
+);
 export const COMMAND_KIND = {
   SUBMIT: 1,
   ASSIGN: 2,
@@ -57,7 +61,7 @@ export const SUSPEND_ITEM = group(
   "ID FENCE SNOOZE_MS FOR_CHILDREN SLEEPS EVENTS RESETS_ATTEMPTS IS_ROLLED_BACK",
   "JOURNAL_WAITS", // false for a worker of release 0.6
 );
-export const JOURNAL_WAITS = record("KNOWN_EVENTS CHILD_IDS RETRIES IS_FINAL");
+export const JOURNAL_WAITS = record("KNOWN_EVENTS CHILD_IDS RETRIES IS_FINAL FAILS_FAST");
 /** DURATION is -1, EVENT_ID is 0 and FACT is false for none. */
 export const STEP_ITEM = group("ID FENCE KIND NAME DURATION VALUE EVENT_ID FACT");
 /** BYTES is a mesh.v1.Fact. */
@@ -69,6 +73,7 @@ export const KEEP_ITEM = group("ID STATE DATA RESULT");
 export const OPERATE = record("KIND ITEMS INNER_KIND KEY EXPIRES_AT_MS ARGUMENT");
 /** Cancel, Retry, Edit and Drop. client-commands.lua describes the ARGUMENT of each. */
 export const CLIENT_COMMAND = record("KIND ITEMS ARGUMENT");
+export const CANCEL_CAUSE = { PARENT_FAILED: 1 } as const;
 export const RETRY_FLAGS = record(
   "ONLY_DEAD AWAITS_DEPENDENCIES KEEPS_DELAYS",
   "UNREAD_FROM", // the first sequence that the leader has not read, or false
@@ -82,7 +87,7 @@ export const RETRY_FLAGS = record(
 export const EDIT_VALUES = record("SOURCE HAS_DATA DATA_POSITION PRIORITY RUN_AT");
 
 export const PROMOTE = record("KIND LIMIT");
-export const SETTLE = record("KIND LIMIT");
+export const SETTLE = record("KIND LIMIT SWEPT_IDS SWEPT_AT");
 export const OVERDUE = record("KIND ITEMS ERROR");
 export const EXPIRE = record(
   "KIND LIMIT RULES",
@@ -193,6 +198,7 @@ export const SUSPENSION = record(
   "FOR_CHILDREN", // 0, or the RELATIVES that it waits for
   "FOR_SLEEPS FOR_EVENTS",
   "FOR_CHILD_IDS FOR_RETRIES", // absent for a worker of release 0.6, whose events are named by their slots
+  "FAILS_FAST", // true if a dead or cancelled child also ends the wait; otherwise absent
 );
 export const RELATIVES = { DIRECT_CHILDREN: 1, ALL_DESCENDANTS: 2, BLOCKING_CHILDREN: 3 } as const;
 
@@ -204,7 +210,14 @@ export const OPTION = record(
   "FAMILY", // absent or 0 for none
   "DEBOUNCE RETENTION", // absent or false for none
   "ROLLBACK", // absent or false unless a step has an undo
+  "ALERT", // absent or false unless the task has `onDead`
+  "SWEEP", // absent or false unless it has bound children; the entry that made it unswept, or else 0
+  "DEAD_HEAD", // absent unless it has ever died in an ordered queue
 );
+/** The parts of a SUBMIT_ITEM that do not depend on the death. The deadline in OPTIONS counts from 0. */
+export const ALERT = record("LANE DEFINITION OPTIONS");
+/** A PINNED task holds its key too, and is past its retention. */
+export const DEAD_HEAD = { RELEASED: 0, HOLDS: 1, PINNED: 2 } as const;
 export const ROLLBACK = record(
   "PHASE",
   "INDEX STATUS", // once it has started: the entry that started it, and the status that it delays
@@ -231,7 +244,7 @@ export const FAMILY = record(
 );
 export const KEY_HOLD = { KEEPS: 1, YIELDS: 2 } as const;
 export const CHILD_PLACEMENT = record(
-  "IS_LATE IS_ORDERED IS_PARENT_ORDERED ADOPTS JOINS_ANCESTORS SCOPE",
+  "IS_LATE IS_ORDERED IS_PARENT_ORDERED ADOPTS JOINS_ANCESTORS IS_BOUND SCOPE",
 );
 export const TREE = record(
   "IS_BRANCH", // 1: its parent counts its branch

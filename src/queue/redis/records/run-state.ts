@@ -11,7 +11,7 @@ import {
 } from "../../../gen/mesh/v1/task.js";
 import { deadlineAtMs, uniqueKeyOf } from "../../state/definition-rules.js";
 import type { KeyRelease } from "../../task/backlog-query.js";
-import { parseLaneName } from "../keys.js";
+import { laneName, parseLaneName } from "../keys.js";
 import { expanded, isAbbreviated } from "./abbreviation.js";
 import {
   asArray,
@@ -24,9 +24,11 @@ import {
 } from "./message-pack.js";
 import { FIELD, StateReader, storedOutcome, storedStatus } from "./state-layout.js";
 import {
+  ALERT,
   ATTEMPT,
   CHILD_PLACEMENT,
   DATA_AGE,
+  DEAD_HEAD,
   DEBOUNCE,
   FAMILY,
   KEY_HOLD,
@@ -160,6 +162,10 @@ export function isStopped(
   return errorName === STOPPED_ERROR || OLD_STOP_ERRORS.includes(errorName ?? "");
 }
 
+export function hasFailed({ status }: RunState): boolean {
+  return status === TaskStatus.DEAD || status === TaskStatus.CANCELLED;
+}
+
 export function hasStopped({ status, error, options }: RunState): boolean {
   return isStopped(status, error?.name, options);
 }
@@ -282,7 +288,7 @@ export interface TaskOptions {
   readonly holdsKey?: boolean;
   /** It has failed or was retried, and its bound children have yet to follow. */
   readonly isUnswept?: boolean;
-  /** The kind of relative that can keep the task from being removed. See `is_held` in options.lua. */
+  /** The kind of relative that can keep the task from being removed. See `is_needed` in options.lua. */
   readonly holder?: "unfinished" | "parent" | "failed-dependent" | undefined;
 }
 
@@ -312,13 +318,10 @@ export function encodeOptions(task: TaskDefinition): Uint8Array {
   const holdsDependencies = task.holdsDependencies === true;
   const hasFamily = holdsDependencies || parent !== "";
   const hasRetention = task.retention !== undefined || task.queueRetention !== undefined;
-  const last = hasRetention
-    ? OPTION.RETENTION
-    : task.debounce !== undefined
-      ? OPTION.DEBOUNCE
-      : hasFamily
-        ? OPTION.FAMILY
-        : OPTION.WAITS;
+  let last = hasFamily ? OPTION.FAMILY : OPTION.WAITS;
+  if (task.debounce !== undefined) last = OPTION.DEBOUNCE;
+  if (hasRetention) last = OPTION.RETENTION;
+  if (task.alert !== undefined) last = OPTION.ALERT;
   if (deadlineMs === 0 && uniqueKey === "" && after.length === 0 && last === OPTION.WAITS)
     return EMPTY_BYTES;
   const cancelsOnFailure = onDependencyFailure === OnDependencyFailure.RUN ? 0 : 1;
@@ -333,7 +336,17 @@ export function encodeOptions(task: TaskDefinition): Uint8Array {
   else if (last > OPTION.FAMILY) writer.number(0);
   if (last >= OPTION.DEBOUNCE) writeDebounce(writer, task);
   if (hasRetention) writeRetention(writer, task);
+  else if (last > OPTION.RETENTION) writer.boolean(false);
+  if (task.alert !== undefined) writeAlert(writer.boolean(false), task.alert);
   return writer.finish();
+}
+
+function writeAlert(writer: PackedWriter, alert: TaskDefinition): void {
+  writer
+    .array(ALERT.LENGTH)
+    .text(laneName(alert.queue, alert.priority))
+    .message(TaskDefinition, alert)
+    .string(encodeOptions(alert));
 }
 
 function writeDebounce(
@@ -388,7 +401,8 @@ function writeFamily(writer: PackedWriter, task: TaskDefinition, parent: string)
     .boolean(placement?.ordered === true)
     .boolean(placement?.parentOrdered === true)
     .boolean(adoptsDuplicate === true)
-    .boolean(joinsAncestors === true);
+    .boolean(joinsAncestors === true)
+    .boolean(task.onParentFailure !== undefined);
   if (adoptsWithin !== undefined) writer.texts(adoptsWithin.queues);
 }
 
@@ -417,6 +431,8 @@ export function decodeOptions(bytes: Buffer): TaskOptions {
     rollback: rollbackOf(fields[OPTION.ROLLBACK]),
     hasUndos: isDeclared(fields[OPTION.ROLLBACK]) || undefined,
     holder: holderOf(family),
+    holdsKey: (fields[OPTION.DEAD_HEAD] ?? DEAD_HEAD.RELEASED) !== DEAD_HEAD.RELEASED,
+    isUnswept: asNumber(fields[OPTION.SWEEP] || 0) > 0,
   };
 }
 

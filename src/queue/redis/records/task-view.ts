@@ -81,6 +81,9 @@ export function pendingTask(state: RunState): StoredPendingTask {
     resumed: state.history.length > 0 || undefined,
     mutable: definition.edited === true || definition.debounce !== undefined || undefined,
     rollbackStatus: state.options.rollback?.status,
+    boundTo: state.options.isUnswept
+      ? { ids: [definition.id, ...(definition.boundTo?.ids ?? [])] }
+      : definition.boundTo,
     runAtMs: state.runAtMs,
     deadlineAtMs: state.options.deadlineAtMs,
   };

@@ -10,6 +10,7 @@
 --- @uses listed-keys.lua: listed_keys
 --- @uses listing.lua: listings
 --- @uses options.lua: family_of, has_due_time, index_waits, is_awaited, is_finished, is_held, options_of, retention_of
+--- @uses options.lua: is_dead_head
 --- @uses state.lua: FINISHED_INDEX, STATUS_INDEX, queue_of, read_state
 --- @uses steps.lua: steps
 
@@ -31,8 +32,10 @@ local function expect_in(id, key, score)
   end
 end
 
--- Checks the indexes of deadlines, dependencies, and debounce and unique keys.
+-- Checks the indexes that are derived from the options.
 local function check_options(id, state, options)
+  if (options[OPTION.SWEEP] or 0) > 0 then expect_in(id, KEY.UNSWEPT, options[OPTION.SWEEP]) end
+  if is_dead_head(state) then expect_in(id, KEY.DEAD_HEADS, state[SEQUENCE]) end
   if is_finished(state) then
     if options[OPTION.AWAITED] == 1 then expect_in(id, KEY.SETTLING, state[STATUS] == COMPLETED and 1 or 0) end
     return
@@ -131,6 +134,8 @@ local function belongs_in(name, state)
   if key == KEY.ALL then return true end
   if key == KEY.DUE then return state[STATUS] == SCHEDULED and has_due_time(state) end
   if key == KEY.DEADLINES then return not is_finished(state) and options_of(state)[OPTION.DEADLINE] > 0 end
+  if key == KEY.UNSWEPT then return (options_of(state)[OPTION.SWEEP] or 0) > 0 end
+  if key == KEY.DEAD_HEADS then return state[STATUS] == DEAD and is_dead_head(state) end
   if key == KEY.HELD then return state[STATUS] == COMPLETED and is_held(state) end
   return key == status_set_of(state)
     or (is_finished(state) and key == retention_of(state, state[STATUS]) and not is_held(state))

@@ -13,7 +13,7 @@ import {
 } from "../../../gen/mesh/v1/workflow.js";
 import { countsOf } from "../family-reader.js";
 import type { TaskReader } from "../reader.js";
-import { hasStopped, type RunState } from "../records/run-state.js";
+import { hasFailed, hasStopped, type RunState } from "../records/run-state.js";
 import type { StoredJournal } from "./journal-reader.js";
 
 type Reader = Pick<TaskReader, "family" | "getStates">;
@@ -69,7 +69,7 @@ export async function stoppedChildren(
 }
 
 /**
- * The outcome of an open wait for children, once all have finished.
+ * The outcome of an open wait for children, once all have finished or, with `failFast`, one has failed.
  * @param now the log index and time of the read
  * @throws RedisUnavailable, QueueError "overloaded"
  */
@@ -87,8 +87,9 @@ export async function outcomeOfChildren(
     return { ...outcome, type: FactType.FAILED, value };
   }
   const { total, completed, dead, cancelled } = children;
-  if (completed + dead + cancelled < total) return undefined;
-  const hasFailures = completed < total;
+  const hasFailures = dead + cancelled > 0;
+  const failsFast = hasFailures && call.start?.fact.failFast === true;
+  if (completed + dead + cancelled < total && !failsFast) return undefined;
   const failed: Record<string, string> = {};
   // The time of the last finish matters only in a race.
   const isRaced = stored.journal.calls.some(
@@ -100,12 +101,14 @@ export async function outcomeOfChildren(
   if (hasFailures || isRaced) {
     outcome.atMs = call.start?.atMs ?? 0;
     for await (const [id, state] of relativesOf(reader, stored.id, relation)) {
+      if (failsFast && !hasFailed(state)) continue;
       // An operator has retried it since the counts were read.
       if (!isTerminal(state.status) || hasStopped(state)) return undefined;
       if (state.status !== TaskStatus.COMPLETED)
         failed[id] = TaskStatus[state.status].toLowerCase();
       outcome.atMs = Math.max(outcome.atMs, state.finishedAtMs);
     }
+    if (failsFast && Object.keys(failed).length === 0) return undefined;
   }
   // The counts can be newer than the read's index, and must cover the same descendants as a listing up to it.
   const index = Math.max(now.index, stored.state.changedIndex);

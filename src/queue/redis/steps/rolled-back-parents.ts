@@ -2,7 +2,7 @@
 // the undone steps that precede it, or in addition to the child that replaces it.
 import { TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { TaskReader } from "../reader.js";
-import { hasStopped, type RunState } from "../records/run-state.js";
+import { hasFailed, hasStopped, type RunState } from "../records/run-state.js";
 import { CallStatus } from "../../../gen/mesh/v1/workflow.js";
 import type { StoredJournal } from "./journal-reader.js";
 
@@ -60,10 +60,6 @@ function isAwaited({ journal }: StoredJournal, childId: string, child: RunState)
     hasStopped(child) &&
     journal.invocationOf(childId)?.status === CallStatus.OPEN
   );
-}
-
-function hasFailed({ status }: RunState): boolean {
-  return status === TaskStatus.DEAD || status === TaskStatus.CANCELLED;
 }
 
 function adviceFor(id: string, parent: RunState): string {

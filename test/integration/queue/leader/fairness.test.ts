@@ -181,7 +181,7 @@ describe("an ordered key", () => {
     expect(await nextStarts(5)).toEqual(ids.slice(1));
   });
 
-  test("waits for a delayed head, but not for a cancelled or dead one", async () => {
+  test("waits for a delayed or dead head, but not for a cancelled one", async () => {
     await limitKeys({ ordered: true });
     simulation.attach("n1", 5);
     const [delayed = ""] = await submit(1, { ...key, delayMs: HOUR_MS });
@@ -191,6 +191,8 @@ describe("an ordered key", () => {
     simulation.cancel(delayed);
     expect(await runningTasks()).toEqual([first]);
     simulation.report(0, failure(false));
+    expect(await runningTasks(200)).toEqual([]);
+    simulation.cancel(first ?? "");
     expect(await runningTasks()).toEqual([second]);
   });
 

@@ -55,7 +55,12 @@ const READ_LIMIT = 3;
 const RETENTION = { maxAgeMs: 86_400_000, maxCount: 10_000 };
 
 /** These tests neither remove tasks, wait for descendants nor send conditional transactions. */
-const NO_CHOICES = { isRemoved: () => false, isSuspended: () => true, isApplied: () => true };
+const NO_CHOICES = {
+  isRemoved: () => false,
+  isSuspended: () => true,
+  alertsOf: () => [],
+  isApplied: () => true,
+};
 
 let server: RedisServer;
 let redis: Redis;

@@ -1,7 +1,11 @@
 // Stores a state with any kind of key that the ledger guards, and lists the ways to damage a key.
 import type { Redis } from "ioredis";
 import { StepKind } from "../../../../src/gen/mesh/v1/steps.js";
-import { KeyScope, type TaskDefinition } from "../../../../src/gen/mesh/v1/task.js";
+import {
+  KeyScope,
+  OnParentFailure,
+  type TaskDefinition,
+} from "../../../../src/gen/mesh/v1/task.js";
 import type { Change } from "../../../../src/gen/mesh/v1/transaction.js";
 import { KEY_KINDS, type KeyKind } from "../../../../src/queue/redis/key-kinds.js";
 import { MAX_EXACT_WAITS } from "../../../../src/queue/redis/records/run-state.js";
@@ -68,6 +72,7 @@ export function child(
 /** `p` is pending, `s` scheduled, `r` running, `c` completed, `d` dead and `x` cancelled. Listed task 1 is completed. */
 export async function storeState(log: command.AppliedLog, kind?: KeyKind): Promise<void> {
   log.version = SUPPORTED_VERSION;
+  log.orderedQueues = ["default"];
   const chain = Array.from(
     { length: KINDS_OF_CHAIN.has(kind) ? CHAIN_LENGTH : 1 },
     (_, n) => `link${n}`,
@@ -83,6 +88,8 @@ export async function storeState(log: command.AppliedLog, kind?: KeyKind): Promi
       definition("after", { after: ["d", "r"], holdsDependencies: true }),
       "r",
       "plain-dead",
+      definition("dead-head", { concurrencyKey: "blocked" }),
+      child("bound", "dead-head", { onParentFailure: OnParentFailure.CANCEL }),
       child("of-c", "c"),
       child("of-r", "r"),
       child("duplicate", "r", { uniqueKey: "u", adoptsDuplicate: true }),
@@ -99,7 +106,7 @@ export async function storeState(log: command.AppliedLog, kind?: KeyKind): Promi
       changes.increment("counter"),
       changes.set({ key: "own", owner: taskRef(idOf(1)) }, "v"),
     ),
-    command.assign(["r", "c", "d", "plain-dead", "of-c", "of-r", "counted", idOf(1)]),
+    command.assign(["r", "c", "d", "plain-dead", "dead-head", "of-c", "of-r", "counted", idOf(1)]),
     step("r", "one"),
     step("c", "one"),
   ]);
@@ -108,6 +115,7 @@ export async function storeState(log: command.AppliedLog, kind?: KeyKind): Promi
       ...["of-c", "of-r", "c", "counted", idOf(1)].map((id) => command.completed(id, 1, LARGE)),
       command.dead("d", 1),
       command.dead("plain-dead", 1),
+      command.dead("dead-head", 1),
     ),
     command.operate("op", AT_MS + 60_000, command.cancel("x")),
     command.cancel("plain-cancelled", ...chain),

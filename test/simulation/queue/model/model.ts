@@ -2,6 +2,7 @@
 // should not have proposed.
 import type {
   Assignment,
+  CancelCommand,
   Command,
   CommandBatch,
   EditCommand,
@@ -27,6 +28,8 @@ import { ModelTransaction } from "./transactions.js";
 export interface Choices {
   isRemoved(id: string): boolean;
   isSuspended(id: string): boolean;
+  /** The alerts of a dead task, whose IDs and data Redis makes. */
+  alertsOf(id: string): TaskDefinition[];
   /** For a transaction that depends on a revision. */
   isApplied(command: TransactCommand, position: number): boolean;
 }
@@ -67,7 +70,7 @@ export class Model {
   /** Returns the outcomes of the calls of Transact that are not resends. */
   apply(
     index: number,
-    { atMs, commands }: CommandBatch,
+    { atMs, commands, orderedQueues }: CommandBatch,
     choices: Choices,
     proposal: Proposal = { reportedIndex: 0, closedQueues: [] },
   ): Map<TransactCommand, TransactionOutcome[]> {
@@ -77,7 +80,10 @@ export class Model {
     const outcomes = new Map<TransactCommand, TransactionOutcome[]>();
     const closedQueues = [...proposal.closedQueues];
     const lastAssign = commands.findLast(({ kind }) => kind?.$case === "assign")?.kind;
+    tasks.onDeath = (task) => this.#recordDeath(task, choices);
     for (const { kind } of commands) {
+      const isForeseen = kind?.$case !== "settle" && kind?.$case !== "transact";
+      tasks.circumstances = { orderedQueues: orderedQueues?.names ?? [], isForeseen };
       if (kind?.$case === "transact") {
         if (this.#isNew(kind.value)) outcomes.set(kind.value, this.#transact(kind.value, choices));
         for (const queue of closedQueues.shift() ?? []) this.#closingTicks.set(queue, tasks.tick);
@@ -93,6 +99,17 @@ export class Model {
       if (!choices.isSuspended(task.id)) tasks.schedule(task, atMs);
     this.#entryTicks.set(index, tasks.tick);
     return outcomes;
+  }
+
+  #recordDeath({ id, definition, holdsKey }: Task, choices: Choices): void {
+    const { alert, queue, concurrencyKey } = definition;
+    const mustHold = concurrencyKey !== undefined && this.queues.isKnownAsOrdered(queue);
+    check(holdsKey || !mustHold, "limit", `${id} dies without holding its ordered key`);
+    const created = choices.alertsOf(id).filter((one) => !this.tasks.created.has(one.id));
+    checkEqual(created.length, alert ? 1 : 0, "model", `the number of new alerts of ${id}`);
+    const times = { createdAtMs: this.tasks.nowMs, runAtMs: this.tasks.nowMs };
+    for (const one of created)
+      this.tasks.submit({ ...(alert ?? one), ...times, id: one.id, data: one.data });
   }
 
   #checkStartOrder({ reportedIndex }: Proposal): void {
@@ -131,11 +148,11 @@ export class Model {
           if (!task.isFinished && task.deadlineAtMs <= nowMs) tasks.finish(task, "dead");
         return;
       case "settle":
-        tasks.settle();
+        if (kind.value.limit > 0) tasks.settle();
         return;
       case "expire":
         this.#remove(
-          tasks.where((task) => this.expiryOf(task) <= nowMs),
+          tasks.where((task) => this.expiryOf(task) <= nowMs && !tasks.blocksOthers(task)),
           choices,
         );
         return;
@@ -203,6 +220,10 @@ export class Model {
     );
     const obstacle = queues.obstacle(task, tasks.nowMs, "certain");
     check(obstacle === undefined, "limit", `${taskId} starts although ${obstacle}`);
+    const isTooLate = task.isDoomed && task.parent?.hasForeseenFailure === true;
+    check(!isTooLate, "assignment", `${taskId} starts after its parent has failed`);
+    const orphan = [...task.children].find(({ isOrphaned }) => isOrphaned);
+    check(orphan === undefined, "assignment", `${taskId} starts before ${orphan?.id} continues`);
     checkEqual(
       { attempt, priority, isRollback: rollbackStatus !== undefined },
       { attempt: task.attempts + 1, priority: task.priority, isRollback: task.steps.isRollingBack },
@@ -381,9 +402,7 @@ export class Model {
   #changeTasks(kind: Command["kind"], choices: Choices): Task[] {
     switch (kind?.$case) {
       case "cancel":
-        return this.#named(kind.value.taskIds).filter((task) =>
-          this.#cancel(task, kind.value.root, kind.value.skipsUndos),
-        );
+        return this.#named(kind.value.taskIds).filter((task) => this.#cancel(task, kind.value));
       case "retry":
         return this.#retry(kind.value);
       case "edit":
@@ -401,11 +420,16 @@ export class Model {
     }
   }
 
-  #cancel(task: Task, root: string | undefined, skipsUndos = false): boolean {
+  #cancel(
+    task: Task,
+    { root, skipsUndos = false, hasParentFailed = false }: CancelCommand,
+  ): boolean {
     const isRoot = root === "" ? task.parent?.closed === undefined : root === task.id;
     if (root !== undefined && task.status !== "completed")
       task.closed ??= isRoot || task.isFinished ? "itself" : "by ancestor";
-    if (task.isFinished || (task.steps.isRollingBack && !skipsUndos)) return false;
+    const freesKey = task.holdsKey && root === undefined && !hasParentFailed;
+    if ((task.isFinished && !freesKey) || (task.steps.isRollingBack && !skipsUndos)) return false;
+    task.isOrphaned = hasParentFailed;
     if (skipsUndos) this.tasks.finishNow(task, "cancelled");
     else this.tasks.finish(task, "cancelled");
     return true;

@@ -6,6 +6,7 @@ import type { Task, Tasks } from "./tasks.js";
 interface Queue {
   isPaused: boolean;
   limits?: QueueLimits;
+  unorderedUntilIndex?: number;
   /** The starts since the limits were set. */
   starts: { readonly task: Task; readonly atMs: number }[];
 }
@@ -18,7 +19,15 @@ export class Queues {
   configure({ name, paused, limits }: ConfigureQueueCommand): void {
     const queue = this.#queue(name);
     queue.isPaused = paused ?? queue.isPaused;
-    if (limits !== undefined) Object.assign(queue, { limits, starts: [] });
+    if (limits === undefined) return;
+    if (queue.limits?.perKey?.ordered !== true) queue.unorderedUntilIndex = this.tasks.index;
+    Object.assign(queue, { limits, starts: [] });
+  }
+
+  /** Whether the queue has been ordered since before the entries that can be in flight together with this one. */
+  isKnownAsOrdered(name: string): boolean {
+    const { limits, unorderedUntilIndex = 0 } = this.#queue(name);
+    return limits?.perKey?.ordered === true && unorderedUntilIndex + 4 < this.tasks.index;
   }
 
   recordStart(task: Task): void {
@@ -59,7 +68,9 @@ export class Queues {
     if (isFull(hasKey, ordered ? 1 : concurrency, rate)) return "its key is at a limit";
     const blocks = (other: Task): boolean =>
       other === task || certainty === "possible" || !(other.wasRetried || other.children.size > 0);
-    const [head] = this.tasks.where((other) => hasKey(other) && !other.isFinished && blocks(other));
+    const [head] = this.tasks.where(
+      (other) => hasKey(other) && (other.holdsKey || (!other.isFinished && blocks(other))),
+    );
     return ordered && head !== task ? `${head?.id} precedes it in its key` : undefined;
   }
 

@@ -46,6 +46,12 @@ export class Task {
   /** Set by a cancellation with descendants, which also cancels late children. */
   closed: "itself" | "by ancestor" | undefined;
   suspension: (Suspension & { mayWake?: boolean }) | undefined;
+  /** It has died in an ordered queue. */
+  holdsKey = false;
+  /** It was cancelled because its parent had failed. */
+  isOrphaned = false;
+  /** The leader could know of its latest failure before Redis did. */
+  hasForeseenFailure = false;
   readonly steps = new Steps();
   /** What its latest rollback restores. */
   beforeRollback = { status: "dead" as Status, attempts: 0, error: "" };
@@ -77,6 +83,12 @@ export class Task {
 
   get isWaiting(): boolean {
     return this.status === "scheduled" || this.status === "pending";
+  }
+
+  /** Its parent's failure must cancel it. An operator can still retry it alone. */
+  get isDoomed(): boolean {
+    const isBound = this.definition.onParentFailure !== undefined;
+    return isBound && this.parent?.hasFailed === true && !this.isFinished && !this.wasRetried;
   }
 
   get needsSuccess(): boolean {
@@ -121,6 +133,10 @@ export class Tasks {
   nowMs = 0;
   /** Counts the changes of status and place. */
   tick = 0;
+  /** What applies to the failures of the current command. */
+  circumstances = { orderedQueues: [] as readonly string[], isForeseen: false };
+  /** Called for each task that dies. */
+  onDeath: (task: Task) => void = () => undefined;
 
   where(matches: (task: Task) => boolean): Task[] {
     const found = [];
@@ -198,17 +214,24 @@ export class Tasks {
   finishNow(task: Task, status: Status, atMs = this.nowMs): void {
     this.move(task, status);
     [task.finishedAtMs, task.waitsFor] = [atMs, []];
+    const { orderedQueues, isForeseen } = this.circumstances;
+    const { queue, concurrencyKey } = task.definition;
+    task.hasForeseenFailure = isForeseen;
+    task.holdsKey =
+      status === "dead" && concurrencyKey !== undefined && orderedQueues.includes(queue);
+    if (status === "dead") this.onDeath(task);
     for (const parent of this.where(({ children }) => children.has(task)))
       this.wakeForChildren(parent);
     this.reportToParent(task);
   }
 
   wakeForChildren(task: Task): void {
-    const { children, descendants, events = [], childIds = [] } = task.suspension ?? {};
+    const { children, descendants, failFast, events = [], childIds = [] } = task.suspension ?? {};
     if ((children !== true && childIds.length === 0) || descendants === true) return;
     const finished = [...task.children].filter((child) => child.isFinished);
     if (
       finished.length === task.children.size ||
+      (failFast === true && finished.some(({ hasFailed }) => hasFailed)) ||
       finished.some(({ id }) => childIds.includes(id) || events.includes(`taskmesh:child:${id}`))
     )
       this.schedule(task, this.nowMs);
@@ -227,6 +250,8 @@ export class Tasks {
       deadlineAtMs: Infinity,
       closed: task.steps.isRollingBack ? task.closed : undefined,
       wasRetried: true,
+      holdsKey: false,
+      isOrphaned: false,
     });
     task.isAwaited ||= this.where(({ waitsFor }) => waitsFor.includes(task)).length > 0;
     this.schedule(task, this.nowMs);
@@ -255,6 +280,17 @@ export class Tasks {
       else this.schedule(task);
     }
     this.settle();
+  }
+
+  /** Whether a later task waits behind this dead one in its ordered key. */
+  blocksOthers(task: Task): boolean {
+    if (!task.holdsKey) return false;
+    const { queue, concurrencyKey } = task.definition;
+    const ofKey = this.where(
+      ({ definition }) =>
+        definition.queue === queue && definition.concurrencyKey === concurrencyKey,
+    );
+    return ofKey.slice(ofKey.indexOf(task)).some((other) => !other.isFinished);
   }
 
   /** Whether an unfinished parent or dependent may still read the task's outcome. */
@@ -358,7 +394,8 @@ export class Tasks {
     if (task.parent?.closed !== undefined && !isFromUndo) task.closed = "by ancestor";
     const lacksResult =
       dependencies.length < definition.after.length || dependencies.some((one) => one.hasFailed);
-    if (task.closed !== undefined || (lacksResult && task.needsSuccess))
+    task.isOrphaned = task.isDoomed;
+    if (task.closed !== undefined || task.isOrphaned || (lacksResult && task.needsSuccess))
       this.finish(task, "cancelled");
     return task;
   }

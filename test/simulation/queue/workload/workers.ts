@@ -11,6 +11,7 @@ import { action, type Actions, message, oneOf } from "./action.js";
 import { JOB_QUEUES, runJob } from "./bullmq.js";
 import { runMessage } from "./celery.js";
 import { COUNTER_QUEUES, runNumbered } from "./counters.js";
+import { fansOut, runFanOut } from "./failures.js";
 import { runWriter, WRITERS_QUEUE } from "./full-redis.js";
 import { type Attempt, type Handler, runNativeTask } from "./handlers.js";
 import { runWorkflow } from "./workflows.js";
@@ -27,6 +28,7 @@ const HANDLERS: Record<string, Handler> = {
 };
 
 function handlerOf(task: Task): Handler {
+  if (fansOut(task)) return runFanOut;
   if (hasJournal(task)) return runJournal;
   return isSaga(task) ? runSaga : (HANDLERS[task.definition.queue] ?? runNativeTask);
 }

@@ -26,6 +26,8 @@ export class AppliedLog {
   readonly entries: CommittedEntry[] = [];
   /** The mesh version that further entries name. */
   version: number | undefined;
+  /** The ordered queues that further entries name. */
+  orderedQueues: string[] | undefined;
 
   constructor(redis: Redis, mesh: string) {
     this.keys = new RedisKeys(mesh);
@@ -45,6 +47,8 @@ export class AppliedLog {
   async append(kinds: CommandKind | readonly CommandKind[], atMs = AT_MS): Promise<ApplyOutcome> {
     const list = Array.isArray(kinds) ? (kinds as readonly CommandKind[]) : [kinds as CommandKind];
     const built = entry(this.lastIndex + 1, list, atMs, this.version);
+    if (built.batch && this.orderedQueues)
+      built.batch.orderedQueues = { names: this.orderedQueues };
     this.entries.push(built);
     const [outcome] = await this.applier.apply([built]);
     return outcome ?? emptyOutcome(built.index);

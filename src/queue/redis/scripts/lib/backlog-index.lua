@@ -7,7 +7,7 @@
 -- parts joined by \1; none of them contains a control character. <key> is the concurrency key. <place> orders
 -- tasks by submission: the sequence number, prefixed with its length, followed by the task ID. A listed task
 -- has LISTED_MARK and its own digits instead.
---- @uses options.lua: awaits_children, family_of
+--- @uses options.lua: awaits_children, family_of, is_dead_head
 --- @uses state.lua: FINISHED_INDEX, queue_of
 --- @defines LISTED_MARK, backlog_member, blocks_key, order_members, order_prefix, place_of, varint_at
 
@@ -17,8 +17,8 @@ local ENCODED_KEY_TAG = "\234\2"
 -- Whether later tasks of an ordered key must wait for this one. A transition that makes it false
 -- must call release_key.
 local function blocks_key(state)
-  return not FINISHED_INDEX[state[STATUS]]
-    and (not awaits_children(state) or family_of(state, true)[FAMILY.KEY_HOLD] == KEY_HOLD.KEEPS)
+  if FINISHED_INDEX[state[STATUS]] then return is_dead_head(state) end
+  return not awaits_children(state) or family_of(state, true)[FAMILY.KEY_HOLD] == KEY_HOLD.KEEPS
 end
 
 -- Above the length prefix of any sequence. A listed task has at least 27 digits.

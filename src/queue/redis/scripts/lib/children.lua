@@ -7,7 +7,7 @@
 --- @uses holders.lua: unique_key_holder
 --- @uses keys.lua: KEY
 --- @uses options.lua: awaits_children, awaits_descendants, family_of, has_open_children, has_open_descendants
---- @uses options.lua: holds_children, is_finished, options_of, set_family
+--- @uses options.lua: holds_children, is_finished, options_of, rollback_phase, set_family, set_option, shared_options
 --- @uses outcome.lua: report, resume
 --- @uses working-set.lua: load, load_task, tasks, touch
 
@@ -39,13 +39,44 @@ function children.yield_keys(entry, family)
   end
 end
 
+-- Call it when a task has failed or was retried. The leader then cancels or continues its bound children, which are
+-- those with `onParentFailure`. See child-sweeper.ts.
+function children.request_sweep(entry, id)
+  if not shared_options[tasks[id][OPTIONS]][OPTION.SWEEP] then return end
+  set_option(tasks[id], OPTION.SWEEP, entry[ENTRY.INDEX])
+  touch(entry, id)
+  redis.call("ZADD", KEY.UNSWEPT, entry[ENTRY.INDEX], id)
+  report(entry, OUTCOME.SWEEPS, id)
+end
+
+function children.end_sweep(entry, id)
+  set_option(tasks[id], OPTION.SWEEP, 0)
+  touch(entry, id)
+  redis.call("ZREM", KEY.UNSWEPT, id)
+  report(entry, OUTCOME.SWEEPS, id)
+end
+
+-- Gives a child the error by which a retry of its parent finds it.
+function children.blame_parent(state)
+  local message, name = "its parent " .. family_of(state)[FAMILY.PARENT] .. " did not complete", "ParentFailed"
+  state[ERROR] = "\10" .. string.char(#message) .. message .. "\18" .. string.char(#name) .. name -- a TaskError
+end
+
+-- Returns whether a new bound child has missed its parent's sweep, and must be cancelled.
+local function bind(state, parent, is_late)
+  if not options_of(parent)[OPTION.SWEEP] then set_option(parent, OPTION.SWEEP, 0) end
+  local is_too_late = is_late and (is_finished(parent) or rollback_phase(parent) == ROLLBACK_PHASE.ACTIVE)
+  if is_too_late then children.blame_parent(state) end
+  return is_too_late
+end
+
 -- Adds a new task to its parent. A completed parent may be missing in a replay, so it counts no new children.
 -- Returns whether the task is late (its parent was not running), and whether it must be cancelled.
 function children.join(entry, state)
   local family = family_of(state)
   if not family or family[FAMILY.PARENT] == "" then return end
   --- @unpacks CHILD_PLACEMENT
-  local is_late, is_ordered, is_parent_ordered, _, joins_ancestors = unpack(family[FAMILY.PLACEMENT] or {})
+  local is_late, is_ordered, is_parent_ordered, _, joins_ancestors, is_bound = unpack(family[FAMILY.PLACEMENT] or {})
   family[FAMILY.PLACEMENT] = nil
   local parent = load_task(family[FAMILY.PARENT])
   if not parent or parent == state or parent[STATUS] == COMPLETED then
@@ -79,7 +110,7 @@ function children.join(entry, state)
   then
     children.yield_keys(entry, family)
   end
-  return is_late, family[FAMILY.BY_ANCESTOR] == 1
+  return is_late, (is_bound and bind(state, parent, is_late)) or family[FAMILY.BY_ANCESTOR] == 1
 end
 
 -- Returns the existing task that a child submission resolves to, if any, and adopts the holder of its
@@ -119,7 +150,8 @@ local function named_children(suspension)
   return ids
 end
 
-local function awaits_child(parent, child_id)
+local function awaits_child(parent, child_id, status)
+  if parent.suspension[SUSPENSION.FAILS_FAST] and status ~= COMPLETED then return true end
   for _, id in ipairs(named_children(parent.suspension)) do
     if id == child_id then return true end
   end
@@ -162,7 +194,7 @@ function children.count_in(entry, id, status, delta, child_id)
     or parent.suspension[SUSPENSION.FOR_CHILDREN] == RELATIVES.BLOCKING_CHILDREN
     or (
       has_open(parent_family)
-      and not (delta > 0 and entry[ENTRY.VERSION] >= RULE.CHILD_EVENTS and awaits_child(parent, child_id))
+      and not (delta > 0 and entry[ENTRY.VERSION] >= RULE.CHILD_EVENTS and awaits_child(parent, child_id, status))
     )
   then
     return touch(entry, id)

@@ -4,13 +4,13 @@
 --- @uses commands.lua: strides, transitions
 --- @uses dependencies.lua: dependencies_of, hold_dependencies, mark_awaited, terminate
 --- @uses edits.lua: edits
---- @uses family.lua: descendants, old_steps, rollbacks
+--- @uses family.lua: children, descendants, old_steps, rollbacks
 --- @uses flush.lua: flush
 --- @uses holders.lua: retaining_parent
 --- @uses kept-keys.lua: store_key
 --- @uses keys.lua: KEY
---- @uses options.lua: add_to_wait_indexes, family_of, is_awaited, is_finished, is_held, options_of, set_family
---- @uses options.lua: rollback_phase, set_options
+--- @uses options.lua: add_to_wait_indexes, family_of, is_awaited, is_finished, is_needed, options_of, set_family
+--- @uses options.lua: is_dead_head, rollback_phase, set_option, set_options
 --- @uses outcome.lua: mark_changed, report
 --- @uses relatives.lua: release_relatives
 --- @uses removal.lua: remove_tasks
@@ -34,18 +34,25 @@ local function mark_cancellation_root(entry, id, state, root)
   touch(entry, id)
 end
 
+-- Such a dead task has stopped, which a cancellation must not hide.
+local function owes_undos(state)
+  return (rollback_phase(state) or ROLLBACK_PHASE.FINISHED) ~= ROLLBACK_PHASE.FINISHED
+end
+
 -- Cancel: cancels unfinished tasks, except those that are rolling back. Reports a TASK_RESULT for each.
 -- The optional argument is the task that is being cancelled with its descendants, or "" if each item is.
--- True is like "", but skips all undos.
+-- True is like "", but skips all undos. It can also be a CANCEL_CAUSE. Without it, a dead task that holds its ordered
+-- key is cancelled too, because one that a relative needs cannot be dropped.
 -- Its third return value is the number of rollbacks that it has started, or nil.
 local function cancel(entry, command)
   local changed, rejection, rollback_count = {}, nil, nil
-  local skips_undos = command[CLIENT_COMMAND.ARGUMENT] == true
+  local argument = command[CLIENT_COMMAND.ARGUMENT]
+  local skips_undos, has_parent_failed = argument == true, argument == CANCEL_CAUSE.PARENT_FAILED
   for _, id in ipairs(command[CLIENT_COMMAND.ITEMS]) do
     local state = tasks[id]
     local status = state and state[STATUS] or 0
-    if command[CLIENT_COMMAND.ARGUMENT] and state and status ~= COMPLETED then
-      mark_cancellation_root(entry, id, state, skips_undos and "" or command[CLIENT_COMMAND.ARGUMENT])
+    if argument and not has_parent_failed and state and status ~= COMPLETED then
+      mark_cancellation_root(entry, id, state, skips_undos and "" or argument)
     end
     local is_open = state and not is_finished(state)
     if is_open and not skips_undos and rollback_phase(state) == ROLLBACK_PHASE.ACTIVE then
@@ -55,8 +62,15 @@ local function cancel(entry, command)
       if status == RUNNING then
         record_attempt(state, entry[ENTRY.AT_MS], ATTEMPT_OUTCOME.CANCELLED, "", entry[ENTRY.INDEX])
       end
+      if has_parent_failed then children.blame_parent(state) end
       terminate(entry, id, CANCELLED, skips_undos)
       if not is_finished(state) then rollback_count = (rollback_count or 0) + 1 end
+      changed[#changed + 1] = id
+    elseif state and not argument and is_dead_head(state) and not owes_undos(state) then
+      local family = family_of(state)
+      if family then children.count(entry, id, family, DEAD, -1) end
+      set_option(state, OPTION.DEAD_HEAD, DEAD_HEAD.RELEASED)
+      terminate(entry, id, CANCELLED)
       changed[#changed + 1] = id
     else
       rejection = rejection or (state and REJECTION.FINISHED or REJECTION.NO_TASK)
@@ -195,7 +209,7 @@ transitions[COMMAND_KIND.EDIT] = function(entry, command)
   return rejection and {} or { id }, rejection
 end
 
--- Drop: removes dead tasks, or optionally any finished ones. It skips held tasks, and tasks whose dependents
+-- Drop: removes dead tasks, or optionally any finished ones. It skips needed tasks, and tasks whose dependents
 -- have not been updated yet, because a snapshot needs the task to update them.
 -- The optional argument is whether completed and cancelled tasks are removed too.
 local function drop(entry, command)
@@ -205,7 +219,7 @@ local function drop(entry, command)
     local is_selected = state and (state[STATUS] == DEAD or (command[CLIENT_COMMAND.ARGUMENT] and is_finished(state)))
     if not is_selected then
       rejection = rejection or (state and REJECTION.NOT_DELETABLE or REJECTION.NO_TASK)
-    elseif is_awaited(state) or is_held(state) then
+    elseif is_awaited(state) or is_needed(state) then
       rejection = rejection or REJECTION.STILL_NEEDED
     elseif not seen[id] then
       seen[id] = true

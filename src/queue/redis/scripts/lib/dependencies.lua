@@ -1,7 +1,7 @@
 -- Updates dependents when a task finishes. The task is added to a set and reported to the leader. Settle then
 -- processes a limited number of its dependents per entry.
 --- @uses backlog-index.lua: varint_at
---- @uses family.lua: children, descendants, parentage, release_key, rollbacks
+--- @uses family.lua: children, deaths, descendants, parentage, release_key, rollbacks
 --- @uses keys.lua: KEY
 --- @uses options.lua: family_of, is_awaited, is_finished, options_of, rollback_phase, set_family, set_options
 --- @uses outcome.lua: mark_changed, report
@@ -57,6 +57,7 @@ end
 -- Updates a task's ordered key, relatives and dependents. Call it for each task that finishes.
 local function on_finished(entry, id, state)
   release_key(entry, state)
+  if state[STATUS] == DEAD then deaths.record(entry, id) end
   if state[OPTIONS] == "" then return end
   local family = family_of(state)
   if family then
@@ -69,7 +70,11 @@ local function on_finished(entry, id, state)
     children.count(entry, id, family, state[STATUS], 1)
     if state.listing and state.listing[LISTING.PARENTAGE] ~= 0 then parentage.finished(entry, id) end
     if family[FAMILY.TREE] then descendants.update(entry, id) end
-    if state[STATUS] == COMPLETED then children.begin_release(entry, id, state) end
+    if state[STATUS] == COMPLETED then
+      children.begin_release(entry, id, state)
+    else
+      children.request_sweep(entry, id)
+    end
   end
   if not is_awaited(state) then return end
   redis.call("ZADD", KEY.SETTLING, state[STATUS] == COMPLETED and 1 or 0, id)

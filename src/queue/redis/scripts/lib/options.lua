@@ -5,8 +5,8 @@
 --- @defines ON_FAILURE, add_to_wait_indexes, awaits_children, awaits_descendants, family_of, has_due_time
 --- @defines has_open_children, has_open_descendants, has_own_indexes, holds_children, index_options
 --- @defines index_stale_branch, index_waits
---- @defines is_awaited, is_finished, is_held, is_open_sum, is_waiting, keyed_index, options_of
---- @defines remove_from_wait_indexes, retention_of, rollback_phase, set_family, set_options, shared_options
+--- @defines is_awaited, is_dead_head, is_finished, is_held, is_needed, is_open_sum, is_waiting, keyed_index, options_of
+--- @defines remove_from_wait_indexes, retention_of, rollback_phase, set_family, set_option, set_options, shared_options
 
 local ON_FAILURE = ":failure"
 
@@ -35,6 +35,17 @@ local function set_options(state, options)
     and (options[OPTION.FAMILY] or 0) == 0
     and #options <= OPTION.FAMILY
   state[OPTIONS] = is_plain and #options[OPTION.WAITS] == 0 and "" or cmsgpack.pack(options)
+end
+
+-- Sets one of the options after FAMILY, which may be absent.
+local function set_option(state, slot, value)
+  local options = options_of(state)
+  options[OPTION.FAMILY] = options[OPTION.FAMILY] or 0
+  for earlier = #options + 1, slot - 1 do
+    options[earlier] = false
+  end
+  options[slot] = value
+  set_options(state, options)
 end
 
 -- Returns nil if the task has no relations, unless `create` is set.
@@ -89,8 +100,8 @@ local function index_stale_branch(id, tree)
   redis.call("ZADD", KEY.STALE_BRANCHES, tree[TREE.REPORTED_COUNTS] == 0 and 1 or 0, id)
 end
 
--- A held task is needed by another one: it is in every snapshot, and in no retention index.
-local function is_held(state)
+-- Whether a relative needs the task, so that it cannot be removed.
+local function is_needed(state)
   local family = family_of(state)
   if not family then return false end
   local tree = family[FAMILY.TREE]
@@ -99,6 +110,16 @@ local function is_held(state)
     or has_open_children(family)
     or (family[FAMILY.UNCOMPLETED_DEPENDENTS] > 0 and state[STATUS] == COMPLETED)
     or (tree ~= nil and (tree[TREE.IS_STALE] == 1 or #tree[TREE.SHARED_WITH] > 0))
+end
+
+-- A held task is in every snapshot, and in no retention index.
+local function is_held(state)
+  return is_needed(state) or shared_options[state[OPTIONS]][OPTION.DEAD_HEAD] == DEAD_HEAD.PINNED
+end
+
+-- Whether the task is dead, and still blocks its ordered key. See deaths.lua.
+local function is_dead_head(state)
+  return (shared_options[state[OPTIONS]][OPTION.DEAD_HEAD] or DEAD_HEAD.RELEASED) ~= DEAD_HEAD.RELEASED
 end
 
 local function awaits_children(state)
@@ -199,6 +220,12 @@ end
 -- Called for each changed task that has options. `before` is the status stored in Redis, or nil.
 local function index_options(id, state, before)
   local options = shared_options[state[OPTIONS]]
+  if not before and (options[OPTION.SWEEP] or 0) > 0 then redis.call("ZADD", KEY.UNSWEPT, options[OPTION.SWEEP], id) end
+  if options[OPTION.DEAD_HEAD] == DEAD_HEAD.RELEASED then
+    redis.call("ZREM", KEY.DEAD_HEADS, id)
+  elseif options[OPTION.DEAD_HEAD] then
+    redis.call("ZADD", KEY.DEAD_HEADS, state[SEQUENCE], id)
+  end
   if not has_own_indexes(options) then return end
   local key, was_unfinished = options[OPTION.UNIQUE_KEY], before and not FINISHED_INDEX[before]
   local debouncing, keyed =

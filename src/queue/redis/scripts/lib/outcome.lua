@@ -42,6 +42,7 @@ local function report(entry, list, value)
       EVICTED = {},
       CHECKED_NUMBERS = {},
       NEW_CALLS = {},
+      SWEEPS = {},
     }
     outcomes[#outcomes + 1] = entry.outcome
   end

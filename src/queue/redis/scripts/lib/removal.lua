@@ -1,5 +1,6 @@
 -- Removes finished tasks and all their keys. Idempotency keys remain until their window expires, so that
 -- removing a task does not let it run again.
+--- @uses backlog-index.lua: order_members, order_prefix
 --- @uses before-images.lua: save_data_image, save_images
 --- @uses dump-record.lua: dump
 --- @uses flush.lua: flush, unindex
@@ -69,6 +70,10 @@ local function remove_tasks(ids, entry)
     if keyed then add(removes[keyed], id) end
     local family = family_of(tasks[id])
     if family and family[FAMILY.PARENT] ~= "" then add(removes[KEY.CHILDREN_OF .. family[FAMILY.PARENT]], id) end
+    if options[OPTION.DEAD_HEAD] then
+      add(removes[KEY.DEAD_HEADS], id)
+      add(removes[KEY.KEY_ORDER], order_members(id, tasks[id], order_prefix(tasks[id])))
+    end
     unindex(id)
   end
   if dump then save_images(ids) end

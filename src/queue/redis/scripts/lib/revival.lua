@@ -8,7 +8,7 @@
 --- @uses keys.lua: KEY
 --- @uses listed-keys.lua: listed_keys
 --- @uses options.lua: family_of, options_of, remove_from_wait_indexes, rollback_phase, set_family, set_options
---- @uses options.lua: shared_options
+--- @uses options.lua: is_dead_head, set_option, shared_options
 --- @uses state.lua: queue_of
 --- @uses stored-progress.lua: forget_progress
 --- @defines key_conflict, key_holder, revive
@@ -46,6 +46,7 @@ local function rejoin_family(entry, id, state)
   end
   set_family(state, family)
   children.count(entry, id, family, state[STATUS], -1)
+  children.request_sweep(entry, id)
   -- Dependents that were retried first are already waiting for it.
   if family[FAMILY.UNFINISHED_DEPENDENTS] > 0 then mark_awaited(entry, id) end
 end
@@ -66,6 +67,7 @@ local function revive(entry, id, state)
   if state[STATUS] == COMPLETED and dump then save_data_image(id, state, true) end
   if state[RESULT] == STORED_SEPARATELY then redis.call("DEL", KEY.RESULT_OF .. id) end
   if state[OPTIONS] ~= "" then reset_options(id, state) end
+  if is_dead_head(state) then set_option(state, OPTION.DEAD_HEAD, DEAD_HEAD.RELEASED) end
   rejoin_family(entry, id, state)
   forget_progress(id, state[FENCE])
   state[STATUS], state[ATTEMPTS], state[ERROR], state[RESULT] = PENDING, 0, "", ""

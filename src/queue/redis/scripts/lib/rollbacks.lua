@@ -1,22 +1,15 @@
 -- A task whose steps have undos runs once more before it becomes dead or cancelled. Its ROLLBACK option tracks
 -- that for the mesh, and facts in its journal tell its worker. The two always change together.
---- @uses family.lua: old_steps, rollbacks
---- @uses options.lua: options_of, remove_from_wait_indexes, set_options
+--- @uses family.lua: children, old_steps, rollbacks
+--- @uses holders.lua: retaining_parent
+--- @uses options.lua: family_of, is_finished, options_of, remove_from_wait_indexes, set_option, set_options
 --- @uses outcome.lua: resume
 --- @uses steps.lua: steps
 --- @uses working-set.lua: tasks, touch
 
-local function set_rollback(state, options, rollback)
-  options[OPTION.FAMILY] = options[OPTION.FAMILY] or 0
-  options[OPTION.DEBOUNCE] = options[OPTION.DEBOUNCE] or false
-  options[OPTION.RETENTION] = options[OPTION.RETENTION] or false
-  options[OPTION.ROLLBACK] = rollback
-  set_options(state, options)
-end
-
 -- Records whether the task has undos, and forgets any earlier rollback.
 function rollbacks.declare(entry, id, has_undos)
-  set_rollback(tasks[id], options_of(tasks[id]), has_undos and ROLLBACK { PHASE = ROLLBACK_PHASE.DECLARED })
+  set_option(tasks[id], OPTION.ROLLBACK, has_undos and ROLLBACK { PHASE = ROLLBACK_PHASE.DECLARED })
   touch(entry, id)
 end
 
@@ -33,7 +26,9 @@ function rollbacks.begin(entry, id, status)
     ATTEMPTS = state[ATTEMPTS],
     ERROR = state[ERROR],
   }
-  set_rollback(state, options, rollback)
+  set_options(state, options)
+  set_option(state, OPTION.ROLLBACK, rollback)
+  children.request_sweep(entry, id)
   state[ATTEMPTS], state[LOSSES], state[LAPSES], state[FINISHED_AT] = 0, 0, 0, 0
   if steps.has_facts(id) then
     steps.append_fact(entry, id, FACT_TYPE.ROLLBACK_STARTED)
@@ -47,17 +42,20 @@ end
 -- step has prevented leaves no trace in the task.
 function rollbacks.finish(entry, id, is_final)
   local state = tasks[id]
-  local options = options_of(state)
   --- @unpacks ROLLBACK
-  local _, index, status, attempts, error = unpack(options[OPTION.ROLLBACK])
+  local _, index, status, attempts, error = unpack(options_of(state)[OPTION.ROLLBACK])
   local finished = ROLLBACK { PHASE = ROLLBACK_PHASE.FINISHED, INDEX = index, STATUS = status }
-  set_rollback(state, options, is_final and ROLLBACK { PHASE = ROLLBACK_PHASE.DECLARED } or finished)
+  set_option(state, OPTION.ROLLBACK, is_final and ROLLBACK { PHASE = ROLLBACK_PHASE.DECLARED } or finished)
   state[ATTEMPTS], state[ERROR] = attempts, error
   if steps.has_facts(id) then
     steps.append_fact(entry, id, FACT_TYPE.ROLLBACK_FINISHED)
   else
     old_steps.append_marker(entry, id, "rolled-back")
   end
+  -- A parent that was retried during this rollback could not continue the task then.
+  local family = status == CANCELLED and family_of(state)
+  local parent = family and retaining_parent(family)
+  if parent and not is_finished(parent) then children.request_sweep(entry, family[FAMILY.PARENT]) end
   return status
 end
 

@@ -185,10 +185,13 @@ local function suspend_one(
     FOR_EVENTS = events,
     FOR_CHILD_IDS = journal_waits and journal_waits[JOURNAL_WAITS.CHILD_IDS] or nil,
     FOR_RETRIES = journal_waits and journal_waits[JOURNAL_WAITS.RETRIES] or nil,
+    FAILS_FAST = journal_waits and journal_waits[JOURNAL_WAITS.FAILS_FAST] or nil,
   }
   if for_children ~= 0 then
     local has_open = for_children == RELATIVES.ALL_DESCENDANTS and has_open_descendants or has_open_children
-    if not has_open(family_of(state, true)) then return resume(entry, id) end
+    local family = family_of(state, true)
+    local has_failures = family[FAMILY.CHILD_DEAD] + family[FAMILY.CHILD_CANCELLED] > 0
+    if not has_open(family) or (suspension[SUSPENSION.FAILS_FAST] and has_failures) then return resume(entry, id) end
     if entry[ENTRY.VERSION] >= RULE.CHILD_EVENTS and children.is_any_finished(id, suspension) then
       return resume(entry, id)
     end

@@ -2,12 +2,12 @@
 --- @uses attempt-history.lua: record_attempt
 --- @uses commands.lua: strides, transitions
 --- @uses dependencies.lua: cancel_dependent, make_ready, terminate
---- @uses family.lua: children, descendants
+--- @uses family.lua: children, deaths, descendants
 --- @uses flush.lua: flush
 --- @uses kept-keys.lua: remove_expired_keys, store_key
 --- @uses keys.lua: KEY
 --- @uses options.lua: ON_FAILURE, add_to_wait_indexes, family_of, is_awaited, is_finished, is_waiting, options_of
---- @uses options.lua: remove_from_wait_indexes, set_family, set_options
+--- @uses options.lua: is_dead_head, remove_from_wait_indexes, set_family, set_options
 --- @uses outcome.lua: mark_changed, report
 --- @uses queue-keys.lua: task_keys_of
 --- @uses relatives.lua: release_relatives
@@ -78,7 +78,8 @@ local function expire(entry, command)
         load(ids)
         local removable = {}
         for _, id in ipairs(ids) do
-          if not is_awaited(tasks[id]) and tasks[id][CHANGED] <= changed_through then
+          local is_due = not is_awaited(tasks[id]) and tasks[id][CHANGED] <= changed_through
+          if is_due and not (is_dead_head(tasks[id]) and deaths.pin_if_awaited(entry, id)) then
             removable[#removable + 1] = id
             if rules[i + EXPIRE_RULE.STATUS] ~= COMPLETED then release_relatives(entry, id, tasks[id]) end
           end
@@ -187,9 +188,13 @@ local WAITS_PER_UNIT = 10
 -- Settle: updates the dependents of finished tasks, up to a limit. A task with no dependencies left becomes
 -- ready. A task whose dependency failed is cancelled unless it runs regardless, and this cascades to its own
 -- dependents. Also updates branches and releases children, each up to the same limit. Reports whether there is
--- more to do.
+-- more to do. First, it ends the sweeps that the leader has finished.
 local function settle(entry, command)
   local remaining = command[SETTLE.LIMIT]
+  for _, id in ipairs(command[SETTLE.SWEPT_IDS]) do
+    local requested_at = load_task(id) and options_of(tasks[id])[OPTION.SWEEP] or 0
+    if requested_at > 0 and requested_at <= command[SETTLE.SWEPT_AT] then children.end_sweep(entry, id) end
+  end
   flush()
   descendants.settle(entry, remaining)
   release_children(entry, remaining)
