@@ -54,6 +54,7 @@ import { queueCommand, queuesCommand } from "./commands/tasks/queues.js";
 import { scheduleCommand, schedulesCommand } from "./commands/tasks/schedules.js";
 import { attentionCommand, statusCommand, workersCommand } from "./commands/cluster/status.js";
 import { sendEventCommand, stepsCommand } from "./commands/tasks/steps.js";
+import { streamCommand } from "./commands/tasks/stream.js";
 import { submitCommand } from "./commands/tasks/submit.js";
 import { tasksCommand } from "./commands/tasks/tasks.js";
 import { VERSION } from "../platform/config/version.js";
@@ -118,6 +119,7 @@ export function program(): Command {
       whyCommand(),
       stepsCommand(),
       logsCommand(),
+      streamCommand(),
       resultsCommand(),
       eventsCommand(),
       historyCommand(),

@@ -449,6 +449,7 @@ export const OPERATIONS = {
   ...RPCS,
   countWaitingTasks: { route: "GET /tasks/waiting", right: "read" },
   getTaskTree: { route: "GET /tasks/:id/tree", right: "read" },
+  streamTask: { route: "GET /tasks/:id/stream", right: "read" },
   listJobSchedulers: { route: "GET /job-schedulers", right: "operate" },
   listDeadLetters: { route: "GET /dead-letters", right: "read" },
   watchEvents: { route: "GET /events", right: "read" },

@@ -28,6 +28,7 @@ import { eventRoutes } from "./routes/events.js";
 import { overviewRoutes } from "./routes/overview.js";
 import { referenceRoutes } from "./routes/reference.js";
 import { sessionRoutes } from "./routes/session.js";
+import { streamRoutes } from "./routes/streams.js";
 import { taskBatchRoutes } from "./routes/task-batch.js";
 import { addSafeHeaders } from "./http/safe-headers.js";
 import { pathPrefix } from "./http/public-address.js";
@@ -134,6 +135,7 @@ export function buildServer(options: ServerOptions): FastifyInstance {
   }
   taskBatchRoutes(app, context);
   eventRoutes(app, context);
+  streamRoutes(app, context);
   overviewRoutes(app, context);
   controlNodeRoute(app, context);
   metricsRoutes(app, context, metricsText);

@@ -11,5 +11,6 @@ export const STREAM_LIMITS = {
   chunksPerCall: 1_000,
   bytesPerCall: 1_048_576,
   streamsPerRead: 100,
+  readersPerGateway: 10_000,
   waitMs: 30_000,
 } as const;

@@ -10,6 +10,7 @@ import { ClientQuota } from "../../rpc/transport/client-quota.js";
 import { eventsQuery } from "../schemas/query-schema.js";
 import { routeOf, type Section } from "./endpoint.js";
 import { overviewQuery } from "./overview.js";
+import { streamEndpoints } from "./streams.js";
 import { validated } from "../http/validated.js";
 import { splitList } from "../../contract/input/text-rule.js";
 
@@ -34,6 +35,7 @@ export const eventSection = {
       text: { mediaType: "text/event-stream", example: EXAMPLE },
       handle: "manual",
     },
+    ...streamEndpoints,
     watchOverview: {
       summary: "Stream a live overview of the mesh",
       description:

@@ -212,7 +212,7 @@ function ignoreOutage(error: unknown): void {
 // Restores Redis from this node's newest snapshot, if this node leads and Redis is too far behind.
 
 export interface RedisRestoreOptions {
-  readonly storage: Pick<RaftStorage, "snapshot" | "snapshotChunk">;
+  readonly storage: Pick<RaftStorage, "snapshot" | "snapshotChunk" | "lastIndex">;
   readonly restorer: RedisRestorer;
   readonly applier: Pick<Applier, "apply">;
   readonly leaderTerm: () => number;
@@ -253,7 +253,12 @@ export class RedisRestore implements SnapshotRestorer {
     const startMs = performance.now();
     const index = meta?.index ?? 0;
     logger.warn({ snapshotIndex: index, redisIndex }, "rebuilding Redis from the log");
-    const options = { foundIndex: redisIndex, leaderTerm: leaderTerm(), signal };
+    const options = {
+      foundIndex: redisIndex,
+      leaderTerm: leaderTerm(),
+      logIndex: storage.lastIndex(),
+      signal,
+    };
     this.#loadCount += 1;
     try {
       // Without a snapshot the log is complete, so Redis starts empty.

@@ -40,6 +40,8 @@ export interface RestoreOptions {
   readonly foundIndex: number;
   /** The leader's term. A leader of an earlier term cannot disturb this restore. */
   readonly leaderTerm: number;
+  /** The last index of the log. The tasks that had started by then may have lost live output. */
+  readonly logIndex?: number;
   /** Aborts the restore. The next leader detects that it is unfinished. */
   readonly signal: AbortSignal;
 }
@@ -65,7 +67,7 @@ export class RedisRestorer extends Keyspace {
    * @throws UnsupportedLayout if a later release wrote the data
    */
   async restore(source: RestoreSource, options: RestoreOptions): Promise<void> {
-    const { foundIndex, leaderTerm, signal } = options;
+    const { foundIndex, leaderTerm, logIndex = 0, signal } = options;
     const token = randomUUID();
     const mesh = ownerArgument(this.#owner());
     const hasCompleted = Number(source.hasCompletedTasks === true);
@@ -86,7 +88,7 @@ export class RedisRestorer extends Keyspace {
           runStep(piece.kind === "tasks" ? tasksScript : keysScript, argumentsOf(piece)),
         );
     });
-    await runStep(endScript, [source.index, source.term, mesh]);
+    await runStep(endScript, [source.index, source.term, mesh, logIndex]);
   }
 
   /**

@@ -57,6 +57,9 @@ import {
   type SubmitManyOptions,
 } from "./submit-many.js";
 import { TaskResults } from "./task-results.js";
+import { streamOf, type StreamOptions } from "./task-stream.js";
+import type { StreamItem } from "../../contract/resources/stream-item.js";
+import { StreamReader } from "../../rpc/calls/stream-reader.js";
 import { type ClientMiddleware, TaskSubmitter } from "./task-submitter.js";
 
 /** A step, sleep or event of a task. */
@@ -130,6 +133,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   readonly #calls: OpenCalls;
   readonly #request: SendRequest;
   readonly #results: TaskResults;
+  readonly #streams: StreamReader;
   readonly #submitter: TaskSubmitter;
   readonly #stop: () => void;
 
@@ -143,6 +147,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
     this.#calls = calls;
     this.#stop = stop;
     this.#results = new TaskResults(mesh, calls, types);
+    this.#streams = new StreamReader(mesh);
     this.#submitter = new TaskSubmitter({ mesh, calls, results: this.#results, types, middleware });
     this.#request = requestSender(mesh, calls);
     this.schedules = new Schedules(this.#request, types, (...task) =>
@@ -305,7 +310,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   }
 
   /**
-   * Permanently deletes a finished task with its result, steps and logs.
+   * Permanently deletes a finished task with its result, steps, logs and live output.
    *
    * @throws RefusedError "not_found", "not_deletable"
    */
@@ -415,6 +420,16 @@ export class Client<Types extends TaskTypes = TaskTypes> {
       filter,
       signal === undefined ? [closing] : [signal, closing],
     );
+  }
+
+  /**
+   * Iterates over a task's chunks, progress and statuses, once each and in order, until the task finishes. It resumes
+   * automatically if a node fails.
+   *
+   * @throws RefusedError "not_found", "invalid_cursor"
+   */
+  stream(id: string, options: StreamOptions = {}): AsyncIterable<StreamItem> {
+    return streamOf(this.#streams, id, options, this.#calls.closing);
   }
 
   /**

@@ -67,5 +67,7 @@ export type {
 export type { Attempt, Task, TaskStatus } from "../../contract/task-types/task.js";
 export type { FinishedAttempt, TaskChange, TaskChanges, WatchFilter } from "./task-changes.js";
 export type { TaskFilter } from "./task-filter.js";
+export type { StreamItem } from "../../contract/resources/stream-item.js";
+export type { StreamOptions } from "./task-stream.js";
 export type { TaskHandle } from "./task-handle.js";
 export * from "../../contract/task-types/index.js";

@@ -16,7 +16,7 @@ const ASSEMBLED_FOLDERS = [QUEUE_SCRIPTS, "src/migration/redis/scripts"];
 /** Arguments, replies of Redis commands and plain lists. Any other array needs a layout to be indexed. */
 const PLAIN_LISTS = new Set(
   [
-    "KEYS ARGV redis.call seek call clock counts head last line oldest page rest scanned time values",
+    "KEYS ARGV redis.call seek call clock counts head last line oldest page rest rows scanned time values",
     "changed_ids ids images keys list listed pages reply targets waits writes",
   ].flatMap((names) => names.split(" ")),
 );

@@ -137,6 +137,7 @@ function MachineLoss() {
 const LABELS: Readonly<Record<ProblemKind, { title: string; state: string }>> = {
   "no-worker": { title: "No worker", state: "dead" },
   "growing-backlog": { title: "Growing backlog", state: "waiting" },
+  "blocked-key": { title: "Blocked key", state: "dead" },
   stopped: { title: "Stopped task", state: "dead" },
   "new-errors": { title: "New error", state: "failed" },
   "failing-queue": { title: "Failing queue", state: "failed" },

@@ -23,6 +23,7 @@ import { StopFacts, useStoppedStep } from "./stop.js";
 import { TaskHistory, formatSentence } from "./task-history.js";
 import { dataOf, nameOf } from "./submission.js";
 import { TaskActions } from "./task-actions.js";
+import { TaskOutput } from "./task-output.js";
 
 export interface TaskDetailsProps {
   readonly id: string;
@@ -91,6 +92,7 @@ export function TaskDetails({ id, snapshot }: TaskDetailsProps) {
           </Section>
         ) : null}
       </div>
+      {snapshot.isPast ? null : <TaskOutput key={task.id} task={task} />}
       {task.parent === null && task.children === null ? null : <Flow id={id} />}
       <StepTimeline task={task} firstPage={steps} nowMs={snapshot.nowMs} canAct={canAct} />
       <TaskHistory task={task} why={why.data} undone={steps?.undone} snapshot={snapshot} />

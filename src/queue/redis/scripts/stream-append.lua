@@ -27,7 +27,7 @@ local function append(id, head, sequence, first, count)
   if sequence + count <= expected then return end
   head[STREAM_HEAD.NEXT_CHUNK] = sequence + count
   if (is_full or sequence > expected) and not head[STREAM_HEAD.ENDS_IN_GAP] then
-    items[1] = streams.item(STREAM_KIND.GAP, attempt)
+    items[#items + 1] = streams.item(STREAM_KIND.GAP, attempt)
   end
   for n = math.max(0, expected - sequence), is_full and -1 or count - 1 do
     items[#items + 1] = streams.item(STREAM_KIND.CHUNK, attempt, ARGV[first + n])

@@ -26,19 +26,20 @@ end
 local function resolve(item)
   local entry_id = item[STREAM_ITEM.VALUE]
   local row = call("XRANGE", KEY.STREAM .. item[STREAM_ITEM.TASK], entry_id, entry_id)[1]
-  item[STREAM_ITEM.VALUE] = row and cmsgpack.unpack(row[2][2])[STREAM_ITEM.VALUE] or ""
+  item[STREAM_ITEM.VALUE] = row and cmsgpack.unpack(streams.value_of(row))[STREAM_ITEM.VALUE] or ""
   if not row then item[STREAM_ITEM.KIND] = STREAM_KIND.GAP end
   bytes_left = bytes_left - #item[STREAM_ITEM.VALUE]
 end
 
 local function add_entry(page, row, has_descendants)
-  local item = cmsgpack.unpack(row[2][2])
-  entries_left, bytes_left, page[STREAM_PAGE.POSITION] = entries_left - 1, bytes_left - #row[2][2], row[1]
+  local entry_id, packed = unpack(row), streams.value_of(row)
+  local item = cmsgpack.unpack(packed)
+  entries_left, bytes_left, page[STREAM_PAGE.POSITION] = entries_left - 1, bytes_left - #packed, entry_id
   if item[STREAM_ITEM.TASK] then
     if not has_descendants or not may_access(item[STREAM_ITEM.QUEUE]) then return end
     if streams.has_payload(item) then resolve(item) end
   end
-  add(page, row[1], item)
+  add(page, entry_id, item)
 end
 
 local function read_entries(page, id, head, has_descendants)

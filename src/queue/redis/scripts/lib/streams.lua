@@ -20,6 +20,12 @@ do
     return stored and cmsgpack.unpack(stored)
   end
 
+  -- The packed item in a row of XRANGE.
+  function streams.value_of(row)
+    local _, fields = unpack(row)
+    return fields[#fields]
+  end
+
   function streams.item(kind, attempt, value)
     return STREAM_ITEM { KIND = kind, ATTEMPT = attempt, VALUE = value or "", IS_RESTART = false }
   end
@@ -41,7 +47,7 @@ do
   function streams.may_have_lost(state)
     local lost_through = state[FENCE] > 0 and tonumber(call("GET", KEY.STREAMS_LOST) or "")
     if not lost_through then return false end
-    local first = state[HISTORY] ~= "" and cmsgpack.unpack(state[HISTORY])[1]
+    local first = state[HISTORY] ~= "" and unpack(cmsgpack.unpack(state[HISTORY]))
     return (first and first[ATTEMPT.FENCE] or state[FENCE]) <= lost_through
   end
 
@@ -51,7 +57,7 @@ do
       head[STREAM_HEAD.IS_TRIMMED] = true
       if #rows == 0 then head[STREAM_HEAD.BYTES] = 0 end -- the key was evicted
       for _, row in ipairs(rows) do
-        head[STREAM_HEAD.BYTES] = head[STREAM_HEAD.BYTES] - #row[2][2] - ENTRY_OVERHEAD_BYTES
+        head[STREAM_HEAD.BYTES] = head[STREAM_HEAD.BYTES] - #streams.value_of(row) - ENTRY_OVERHEAD_BYTES
       end
       call("XTRIM", key, "MAXLEN", call("XLEN", key) - #rows)
     end
@@ -95,7 +101,7 @@ do
   -- Appends to a task's stream and those of its ancestors. A final status stays the last item of a stream.
   -- An ancestor that was followed before the index `shared_at` already has the items.
   function streams.append(id, head, items, shared_at)
-    local last_kind = items[1] and items[#items][STREAM_ITEM.KIND]
+    local last_kind = #items > 0 and items[#items][STREAM_ITEM.KIND]
     if last_kind then head[STREAM_HEAD.ENDS_IN_GAP] = last_kind == STREAM_KIND.GAP end
     local ids = write(id, head, items)
     if #head[STREAM_HEAD.ANCESTORS] == 0 or not last_kind then return end

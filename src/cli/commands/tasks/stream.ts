@@ -1,0 +1,81 @@
+// `taskmesh stream`: prints a task's live output until it finishes. After losing the gateway, it resumes.
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Command } from "commander";
+import type { StreamItem } from "../../../contract/resources/stream-item.js";
+import type { TaskJson } from "../../../contract/resources/task.js";
+import { exitLineOf } from "../../../tooling/exit.js";
+import { eventsOf, NotFoundError, queryStringOf, textOf } from "../../../tooling/gateway-client.js";
+import { clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
+import { paint, print, printError } from "../../terminal/output.js";
+import { callTask, ID_HELP } from "./task-call.js";
+
+const RETRY_DELAY_MS = 1_000;
+
+interface StreamOptions extends ClientOptions {
+  readonly after?: string;
+  readonly descendants?: true;
+}
+
+export function streamCommand(): Command {
+  return clientCommand("stream", "print a task's live output until it finishes")
+    .argument("<id>", ID_HELP)
+    .option("--descendants", "include the output of its descendants")
+    .option("--after <cursor>", "start after this item; --json shows the cursors")
+    .addHelpText("after", "\nChunks go to standard output, and other items to standard error.")
+    .action(follow);
+}
+
+async function follow(taskOrJobId: string, options: StreamOptions): Promise<void> {
+  const { id } = await callTask<TaskJson>(options, taskOrJobId, "");
+  const gateway = gatewayOf(options);
+  const printItem = options.json === true ? undefined : itemPrinter(options.descendants === true);
+  let { after } = options;
+  let hasStarted = false;
+  for (;;) {
+    const query = queryStringOf({ after, descendants: options.descendants && "true" });
+    try {
+      for await (const message of eventsOf(gateway, `/tasks/${id}/stream${query}`, "")) {
+        if (message.event === "end") return;
+        [after, hasStarted] = [message.id, true];
+        if (printItem === undefined) print(message.data);
+        else printItem(JSON.parse(message.data) as StreamItem);
+      }
+    } catch (error) {
+      const line = exitLineOf(error);
+      if (line === undefined || !hasStarted || error instanceof NotFoundError) throw error;
+      printError(paint("red", line, process.stderr));
+    }
+    await sleep(RETRY_DELAY_MS);
+  }
+}
+
+/** Strings are joined, as the parts of a text. With several tasks, each chunk has a line that names its task. */
+function itemPrinter(namesTask: boolean): (item: StreamItem) => void {
+  let isInLine = false;
+  return (item) => {
+    const prefix = namesTask ? `${textOf(item.taskId)}  ` : "";
+    if (item.type === "chunk" && typeof item.chunk === "string" && !namesTask) {
+      process.stdout.write(textOf(item.chunk));
+      if (item.chunk !== "") isInLine = !item.chunk.endsWith("\n");
+      return;
+    }
+    // Progress must not break a text that is being redirected.
+    if (isInLine && (item.type !== "progress" || process.stdout.isTTY)) {
+      print();
+      isInLine = false;
+    }
+    if (item.type === "chunk") print(prefix + textOf(JSON.stringify(item.chunk)));
+    else printError(paint("dim", `${prefix}[${noteOf(item)}]`, process.stderr));
+  };
+}
+
+function noteOf(item: Exclude<StreamItem, { type: "chunk" }>): string {
+  switch (item.type) {
+    case "progress":
+      return `progress ${textOf(item.progress)}`;
+    case "status":
+      return item.restarted ? `running again, attempt ${item.attempt}` : textOf(item.status);
+    case "gap":
+      return "some output may be missing";
+  }
+}
