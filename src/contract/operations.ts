@@ -55,12 +55,13 @@ export interface RpcRow extends OperationRow {
   /**
    * How the call is restricted for a caller who may access only some queues.
    * - "queue": `name` must be one of those queues.
+   * - "limit": `name` is that of a limit, and must be listed like a queue.
    * - "task": `id` must be a task in one of them.
    * - "filter": `filter` is reduced to them.
    * - "custom": src/node/api/scoping has a rule for this call.
    * - "none": the call reveals nothing about a queue, or its right cannot be scoped.
    */
-  readonly scope: "queue" | "task" | "filter" | "custom" | "none";
+  readonly scope: "queue" | "limit" | "task" | "filter" | "custom" | "none";
   /**
    * Which node serves the call.
    * - "any": every node responds.
@@ -90,7 +91,7 @@ type CheckedRow<Name extends RpcName> = RpcRow & {
   scope:
     | "custom"
     | "none"
-    | IfField<Name, "name", "queue">
+    | IfField<Name, "name", "queue" | "limit">
     | IfField<Name, "id", "task">
     | IfField<Name, "filter", "filter">;
   requiresId?: IfField<Name, "id", true>;
@@ -103,6 +104,14 @@ const SLOW_ATTEMPT_TIMEOUT_MS = 4_000;
 const TOKEN_CHANGE_TIMEOUT_MS = 8_000;
 /** For calls that read every task. */
 const FULL_READ_TIMEOUT_MS = 600_000;
+
+/** A change that can wait for Redis, or for workers to return their tasks. */
+const SETTINGS_CHANGE = {
+  right: "operate",
+  runsOn: "leader",
+  changes: true,
+  tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
+} as const;
 
 /** Operations that nodes serve, by RPC name. */
 export const RPCS = {
@@ -291,6 +300,22 @@ export const RPCS = {
     runsOn: "leader",
     changes: true,
   },
+  removeQueue: {
+    route: "DELETE /queues/:name",
+    scope: "queue",
+    ...SETTINGS_CHANGE,
+  },
+  listKeys: { route: "GET /keys", right: "read", scope: "custom", runsOn: "leader" },
+  getKey: { route: "GET /keys/:key", right: "read", scope: "custom", runsOn: "leader" },
+  limitKey: { route: "PUT /keys/:key", scope: "custom", ...SETTINGS_CHANGE },
+  pauseKey: { route: "POST /keys/:key/pause", scope: "custom", ...SETTINGS_CHANGE },
+  resumeKey: { route: "POST /keys/:key/resume", scope: "custom", ...SETTINGS_CHANGE },
+  removeKey: { route: "DELETE /keys/:key", scope: "custom", ...SETTINGS_CHANGE },
+  listLimits: { route: "GET /limits", right: "read", scope: "custom", runsOn: "leader" },
+  getLimit: { route: "GET /limits/:name", right: "read", scope: "limit", runsOn: "leader" },
+  setLimit: { route: "PUT /limits/:name", scope: "limit", ...SETTINGS_CHANGE },
+  blockLimit: { route: "POST /limits/:name/block", scope: "limit", ...SETTINGS_CHANGE },
+  deleteLimit: { route: "DELETE /limits/:name", scope: "limit", ...SETTINGS_CHANGE },
   readVariables: {
     right: "operate",
     scope: "queue",

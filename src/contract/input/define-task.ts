@@ -7,6 +7,7 @@ import {
   BackoffType,
   type Debounce,
   KeyScope,
+  type LimitUses,
   OnDependencyFailure,
   OnParentFailure,
   type TaskDefinition,
@@ -131,6 +132,7 @@ export function defineTask(
     adoptsWithin: adoptionScope(request),
     joinsAncestors: undefined,
     concurrencyKey: checkedConcurrencyKey(request.concurrencyKey),
+    uses: checkedUses(request.uses),
     debounce,
     retention: checkedRetention(request.retention),
     keyScope: checkedKeyScope(request, defaults),
@@ -276,6 +278,19 @@ export function checkedConcurrencyKey(key: string | undefined): string | undefin
   if (key === undefined) return undefined;
   requireThat(key !== "", "concurrencyKey", "must not be empty: give a key, or omit it");
   return checkedKey("concurrencyKey", key);
+}
+
+/** Sorts the limits, because their names are part of the name of the task's line. */
+function checkedUses(uses: LimitUses | undefined): LimitUses | undefined {
+  if (uses === undefined || uses.items.length === 0) return undefined;
+  requireThat(uses.items.length <= LIMITS.uses, "uses", `must name at most ${LIMITS.uses} limits`);
+  const items = uses.items.toSorted((a, b) => (a.name < b.name ? -1 : 1));
+  for (const [at, { name, amount }] of items.entries()) {
+    requireThat(isName(name), "uses", `has an invalid name: each name ${NAME_RULE}`);
+    requireThat(name !== items[at - 1]?.name, `uses.${name}`, "must be listed only once");
+    requireThat(amount >= 1, `uses.${name}`, "must be at least 1, or omitted");
+  }
+  return { items };
 }
 
 export function checkedKey(field: string, key: string): string {

@@ -21,6 +21,8 @@ export const SUBMISSION_LIMITS = {
   /** Metadata entries per task, and characters per value. */
   metadata: 16,
   metadataLength: 256,
+  /** Named limits per task. */
+  uses: 8,
 } as const;
 
 /** Prefix of the steps that the SDKs record for themselves. Only a replay lists them. */
@@ -98,6 +100,17 @@ export const QUEUE_LIMITS = {
   weight: 1_000,
   retainedTasks: 100_000_000,
   workerWaitMs: 30 * DAY_MS,
+} as const;
+
+/** Limits of named limits, and of the settings of keys. Otherwise those of a queue apply. */
+export const LIMIT_LIMITS = {
+  names: 10_000,
+  /** Of the rate of a named limit, and so of the amount that a task can use. */
+  rateCount: 4_000_000_000,
+  blockMs: DAY_MS,
+  /** Each key counts once for every queue in which it has settings, and once for those of all queues. */
+  keySettings: 500_000,
+  queuesPerKey: 100,
 } as const;
 
 /** The range of lease durations that a worker can request. */

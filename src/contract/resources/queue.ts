@@ -22,7 +22,7 @@ export const COUNT_ROWS = {
 
 export const TASK_COUNTS = table<QueueTaskCounts, "pendingByPriority">()(COUNT_ROWS);
 
-const RATE = table<RateLimit>()({
+export const RATE = table<RateLimit>()({
   count: count.example(10),
   perMs: count.example(1_000),
   burst: count.example(1),

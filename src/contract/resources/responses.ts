@@ -1,4 +1,5 @@
 // The HTTP bodies that wrap resources, as the CLI and the dashboard read them.
+import type { KeyJson, NamedLimitJson } from "./limit.js";
 import type { QueueJson } from "./queue.js";
 import type { ScheduleJson } from "./schedule.js";
 import type { SubmittedTaskJson } from "./schemas.js";
@@ -17,6 +18,10 @@ export type TaskPage = SearchPage<{ tasks: readonly TaskJson[]; searched: number
 export type DeadLetterPage = SearchPage<{ deadLetters: readonly DeadLetterJson[] }>;
 export type GroupPage = SearchPage<{ groups: readonly DeadLetterGroupJson[]; searched: number }>;
 export type QueuePage = Page<{ queues: readonly QueueJson[] }>;
+export type KeyPage = Page<{ keys: readonly KeyJson[] }>;
+export interface LimitList {
+  readonly limits: readonly NamedLimitJson[];
+}
 export type SchedulePage = Page<{ schedules: readonly ScheduleJson[] }>;
 /** One step of a bulk action. */
 export type ActionPage = Page<{ count: number; rollingBack?: number }>;

@@ -59,6 +59,8 @@ export interface TaskOptions {
   readonly retention?: Retention | undefined;
   /** A tenant or account. Keys in a queue take turns, and its `perKey` limits apply to each. */
   readonly concurrencyKey?: string | undefined;
+  /** The amount that each start takes from named limits, such as `{ llm: 900 }`. It waits until all have room. */
+  readonly uses?: Readonly<Record<string, number>> | undefined;
   /** Up to 16 string key-value pairs, stored with the task and passed to its handler. */
   readonly metadata?: Readonly<Record<string, string>> | undefined;
   /** The type of a task to submit whenever this one dies. Its data is a {@link DeadTask}. */
@@ -164,6 +166,9 @@ export function submitRequest(options: SharedOptions, resolved: Resolved): Submi
     deadlineMs: options.deadlineMs ?? undefined,
     uniqueKey: options.uniqueKey ?? "",
     concurrencyKey: options.concurrencyKey ?? undefined,
+    uses: options.uses
+      ? { items: Object.entries(options.uses).map(([name, amount]) => ({ name, amount })) }
+      : undefined,
     keyScope: keyScope ? KEY_SCOPES[keyScope] : undefined,
     debounce: debounce
       ? {

@@ -11,6 +11,7 @@ import {
   type Job,
   KeyScope,
   OnDependencyFailure,
+  type LimitUses,
   type OnParentFailure,
   type Task,
   type TaskDefinition,
@@ -224,6 +225,14 @@ const RETENTION = table<TaskRetention>()({
   .describe("Present if the task was submitted with one.")
   .optional();
 
+const USES = new Codec<LimitUses, Readonly<Record<string, number>>>(
+  { kind: "map", of: count.shape },
+  {},
+  ({ items }) => Object.fromEntries(items.map(({ name, amount }) => [name, amount])),
+)
+  .describe("The amount that each start takes from named limits.")
+  .optional();
+
 const KEY_SCOPE = literal("type", "queue", "mesh")
   .describe("Which tasks share its unique or idempotency key.")
   .optional()
@@ -323,6 +332,7 @@ export const TASK = table<Task, "unopened" | "hasUndos" | "alertFor">()({
   job: JOB.describe("Set for a BullMQ or Celery job.").optional(),
   waitingFor: WAITING_FOR,
   debounce: DEBOUNCE.optional(),
+  uses: USES,
   retention: RETENTION,
   suspension: SUSPENSION.describe(
     "Set while the task is suspended. It resumes when any one of these waits is over.",
@@ -427,6 +437,7 @@ export const TASK_TEMPLATE = table<
   concurrencyKey: textOrNull,
   uniqueKey: textOrNull,
   keyScope: KEY_SCOPE,
+  uses: USES,
   onDead: ON_DEAD,
   retention: RETENTION,
   metadata: textMap,
@@ -599,6 +610,7 @@ function canUseCachedJson(task: Task): boolean {
     task.externalId === undefined &&
     task.job === undefined &&
     task.debounce === undefined &&
+    task.uses === undefined &&
     task.retention === undefined &&
     task.history.length === 0 &&
     task.requires.length === 0 &&

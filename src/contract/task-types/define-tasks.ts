@@ -44,6 +44,7 @@ const DEFAULTABLE_OPTIONS = Object.keys({
   keyScope: true,
   retention: true,
   concurrencyKey: true,
+  uses: true,
   metadata: true,
   onDead: true,
   onParentFailure: true,

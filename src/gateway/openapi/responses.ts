@@ -10,6 +10,7 @@ import {
   redisState,
   schemaOf,
 } from "../../contract/resources/schemas.js";
+import { KEY_REMOVAL, KEY_SETTINGS, NAMED_LIMIT } from "../../contract/resources/limit.js";
 import { QUEUE } from "../../contract/resources/queue.js";
 import { SCHEDULE, SCHEDULE_SYNC } from "../../contract/resources/schedule.js";
 import { CLUSTER, COUNTS, VERIFICATION, WORKERS } from "../../contract/resources/cluster.js";
@@ -20,6 +21,9 @@ export * from "../../contract/resources/schemas.js";
 export { overview } from "../../contract/resources/overview-schema.js";
 
 export const queue = schemaOf(QUEUE);
+export const key = schemaOf(KEY_SETTINGS);
+export const keyRemoval = schemaOf(KEY_REMOVAL);
+export const limit = schemaOf(NAMED_LIMIT);
 export const schedule = schemaOf(SCHEDULE);
 export const scheduleSync = schemaOf(SCHEDULE_SYNC);
 export const workers = schemaOf(WORKERS);

@@ -2,6 +2,7 @@
 import { taskSection } from "./tasks.js";
 import { deadLetterSection } from "./dead-letters.js";
 import { queueSection } from "./queues.js";
+import { keySection, limitSection } from "./limits.js";
 import { scheduleSection } from "./schedules.js";
 import { eventSection } from "./events.js";
 import { clusterSection } from "./cluster.js";
@@ -16,6 +17,8 @@ export const SECTIONS: readonly Section[] = [
   taskSection,
   deadLetterSection,
   queueSection,
+  keySection,
+  limitSection,
   scheduleSection,
   eventSection,
   clusterSection,
@@ -29,6 +32,8 @@ export const ENDPOINTS: Endpoints = {
   ...taskSection.endpoints,
   ...deadLetterSection.endpoints,
   ...queueSection.endpoints,
+  ...keySection.endpoints,
+  ...limitSection.endpoints,
   ...scheduleSection.endpoints,
   ...eventSection.endpoints,
   ...clusterSection.endpoints,

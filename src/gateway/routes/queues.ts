@@ -64,6 +64,17 @@ export const queueSection = {
       response: ({ queue }) => queue,
       handle: callByName,
     },
+    removeQueue: {
+      summary: "Remove an empty queue",
+      description:
+        "Removes its settings, and its name from the lists and statistics. It must have no tasks and no schedules.",
+      statuses: { 204: "Removed." },
+      errors: ["not_deletable", "redis_unavailable"],
+      handle: async ({ rpc, reply, params }) => {
+        await rpc({ name: params.name });
+        return reply.code(204).send();
+      },
+    },
   },
 } satisfies Section;
 

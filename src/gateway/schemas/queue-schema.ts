@@ -6,7 +6,7 @@ import { ignoredField, repeatedName } from "../http/validated.js";
 import { retention } from "../submissions/submission-schema.js";
 import { intBetween } from "./query-schema.js";
 
-const rate = z.strictObject({
+export const rate = z.strictObject({
   count: intBetween(1, MAX.rateCount).describe("Starts."),
   perMs: intBetween(1, MAX.ratePerMs).describe("Length of the rate window, in milliseconds."),
   burst: intBetween(1, MAX.rateCount)

@@ -8,7 +8,11 @@ import {
 } from "../../contract/resources/submission.js";
 import { INSTANT_RULE, parseInstant } from "../../contract/input/date-time.js";
 import { isUlid, isName } from "../../contract/input/identifiers.js";
-import { PRIORITY_BY_WORD, SUBMISSION_LIMITS as MAX } from "../../contract/input/request-limits.js";
+import {
+  LIMIT_LIMITS,
+  PRIORITY_BY_WORD,
+  SUBMISSION_LIMITS as MAX,
+} from "../../contract/input/request-limits.js";
 import { isPlain } from "../../contract/input/text-rule.js";
 import { BackoffType } from "../../gen/mesh/v1/task.js";
 import type { EditTaskRequest, SubmitTaskRequest } from "../../gen/mesh/v1/task_service.js";
@@ -111,6 +115,10 @@ export const taskTemplate = z.strictObject({
     .describe(
       "A tenant or account. Keys take turns, and the queue's `perKey` limits apply to each.",
     )
+    .nullish(),
+  uses: z
+    .record(name, intBetween(1, LIMIT_LIMITS.rateCount))
+    .describe("The amount that each start takes from named limits. It waits until all have room.")
     .nullish(),
   onDead: plainText(MAX.typeLength)
     .describe("The type of a task to submit whenever this one dies.")

@@ -311,6 +311,11 @@ function scopeRule(name: UnaryName, method: Method): UnaryRule | undefined {
         caller.requireQueue(request.name, "name");
         return callOperation(name, request);
       };
+    case "limit":
+      return async (request, caller, callOperation) => {
+        caller.requireLimit(request.name, "name");
+        return callOperation(name, request);
+      };
     case "task":
       return async (request, caller, callOperation) => {
         if (request.id !== "") await caller.requireTask(request.id);

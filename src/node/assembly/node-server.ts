@@ -39,6 +39,7 @@ import { MembershipServiceService } from "../../gen/mesh/v1/membership_service.j
 import { RaftServiceService } from "../../gen/raft/v1/raft.js";
 import { nodeId } from "../../raft/index.js";
 import { LeaderOperations, leaderTaskOperations } from "../leadership/leader-operations.js";
+import { limitHandlers } from "../leadership/leader-limits.js";
 import { queueHandlers } from "../leadership/leader-queues.js";
 import type { QueueNames } from "../../queue/leader/changes/queue-names.js";
 import { scheduleHandlers } from "../leadership/leader-schedules.js";
@@ -140,7 +141,7 @@ export async function serveNode(
     ),
     serveOperations("streams", streams.handlers(), waiting),
     serveOperations("schedules", scheduleHandlers(node), waiting),
-    serveOperations("queues", createQueueHandlers(node, served), waiting),
+    serveOperations("queues", createQueueHandlers(node, served, tasks), waiting),
     serveOperations("chaos", chaosHandlers(chaos, id), routing),
     membershipService(node, served.membershipReconciler, forwarder),
     createLivenessService(node, clients, (probe) => respondToProbe(parts, node, served, probe)),
@@ -242,11 +243,13 @@ function localReads(node: Consensus, selfWatch: ServedParts["selfWatch"]): Local
 function createQueueHandlers(
   node: Consensus,
   { reads, queueNames }: ServedParts,
+  { bulk }: LeaderTaskOperations,
 ): Handlers<"queues"> {
   const { reader, variables, queries } = node.redis;
   const waitForAcknowledged = (): Promise<number> => reads.waitForAcknowledged();
   return {
     ...queueHandlers(node, reads, queueNames),
+    ...limitHandlers(node, reads, (request) => bulk.change(request)),
     ...variableHandlers({ ...node, reader, variables, queries, waitForAcknowledged }),
   };
 }

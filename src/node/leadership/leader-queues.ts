@@ -17,6 +17,8 @@ import type { NodeContext } from "../context/node-context.js";
 import { readCurrent } from "../reads/catch-up.js";
 import { asUnavailable, unlessUnavailable } from "../../queue/redis/api-errors.js";
 import type { NodeTaskReads } from "../reads/task-reads.js";
+import { notUpgraded, VERSION_9 } from "../../contract/input/mesh-versions.js";
+import type { LimitHandlers } from "./leader-limits.js";
 import type { VariableHandlers } from "./leader-variables.js";
 import type { QueueNames } from "../../queue/leader/changes/queue-names.js";
 
@@ -28,7 +30,7 @@ export function queueHandlers(
   node: NodeContext,
   reads: Pick<NodeTaskReads, "waitForAcknowledged" | "waitForCommitted">,
   names: Pick<QueueNames, "forget">,
-): Omit<Handlers<"queues">, keyof VariableHandlers> {
+): Omit<Handlers<"queues">, keyof VariableHandlers | keyof LimitHandlers> {
   const { leadership, machine, now } = node;
   const change = async (
     name: string,
@@ -51,11 +53,7 @@ export function queueHandlers(
       await (linearizable === true ? reads.waitForAcknowledged() : reads.waitForCommitted());
       requireThat(isName(name), "name", NAME_RULE);
       const [queue] = await addCounts(node, [leadership.requireLeader().queues.get(name)]);
-      if (linearizable === true && queue?.counts === undefined)
-        throw new QueueError(
-          "redis_unavailable",
-          "the counts are in Redis, which is unavailable or is being rebuilt",
-        );
+      if (linearizable === true && queue?.counts === undefined) throw countsUnavailableError();
       const ofType = type === undefined ? {} : await countType(node, name, type, queue?.counts);
       const nowMs = Math.floor(now());
       const nextStartMs = machine.queues.nextStartMs(name, type);
@@ -79,7 +77,37 @@ export function queueHandlers(
       if (forget === true) await names.forget(name);
       return response;
     },
+    removeQueue: async ({ name, operation }) => {
+      requireThat(isName(name), "name", NAME_RULE);
+      if (machine.version.active < VERSION_9) throw notUpgraded("name", VERSION_9);
+      await reads.waitForAcknowledged();
+      const { queues, schedules } = leadership.requireLeader();
+      const [queue] = await addCounts(node, [queues.get(name)]);
+      const [schedule] = schedules.namesOf((task) => task.queue === name);
+      await queues.clear(operation, name, inUseError(name, queue, schedule));
+      await names.forget(name);
+      return {};
+    },
   };
+}
+
+function countsUnavailableError(): QueueError {
+  const message = "the counts are in Redis, which is unavailable or is being rebuilt";
+  return new QueueError("redis_unavailable", message);
+}
+
+/** Why the queue cannot be removed, if it cannot. @throws QueueError "redis_unavailable" */
+function inUseError(name: string, queue?: Queue, schedule?: string): QueueError | undefined {
+  if (queue?.counts === undefined) throw countsUnavailableError();
+  const { scheduled, pending, running, completed, dead, cancelled } = queue.counts;
+  const [unfinished, finished] = [scheduled + pending + running, completed + dead + cancelled];
+  const error = (cause: string): QueueError =>
+    new QueueError("not_deletable", `queue ${name} ${cause} first`, { field: "name" });
+  if (queue.controls?.configured !== undefined)
+    return error("has limits in the configuration: remove them there");
+  if (schedule !== undefined) return error(`has schedules, such as ${schedule}: delete them`);
+  if (unfinished > 0) return error(`has unfinished tasks (${unfinished}): cancel and delete them`);
+  return finished > 0 ? error(`has finished tasks (${finished}): delete them`) : undefined;
 }
 
 /** Reads Redis again only if the queue has pending tasks, so that an idle worker's call costs no more. */

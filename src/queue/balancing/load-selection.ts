@@ -1,5 +1,5 @@
 // Selects the least loaded node from a heap, in O(log n) per task.
-import { FairShare } from "../controls/queue-gates.js";
+import { FairShare } from "../pending/fair-share.js";
 import { MinHeap } from "../pending/min-heap.js";
 import type { Candidate, SlotOffer, TaskRequirements, BalancerPolicy } from "./policy.js";
 

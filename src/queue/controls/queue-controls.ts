@@ -13,14 +13,8 @@ import {
   QueueControls as Controls,
   type PerKeyLimits,
   type QueueLimits,
-  type RateLimit,
 } from "../../gen/mesh/v1/queue.js";
-import {
-  defaultBurst,
-  hasRetention,
-  limitPathsOf,
-  LIMIT_PATHS,
-} from "../../contract/resources/queue.js";
+import { hasRetention, limitPathsOf, LIMIT_PATHS } from "../../contract/resources/queue.js";
 import { checkedRetention, checkType } from "../../contract/input/define-task.js";
 import {
   DEFAULT_WEIGHT,
@@ -31,6 +25,7 @@ import {
   mergeLimits,
 } from "../state/queue-table.js";
 import type { OperationLog, OperationOutcome } from "../state/operation-table.js";
+import { checkConcurrency, checkWeight, resolvedRate, resolvedSpacedRate } from "./limit-rules.js";
 
 /** Maximum changes waiting for the log. */
 const MAX_CHANGES_IN_FLIGHT = 256;
@@ -105,6 +100,22 @@ export class QueueControls {
     });
   }
 
+  /** Removes all of the queue's settings, and those that keys have in it. @param rejection why that is not possible */
+  async clear(
+    operation: Operation | undefined,
+    name: string,
+    rejection?: QueueError,
+  ): Promise<void> {
+    const only = LIMIT_PATHS.filter((path) => !path.includes(".")).join();
+    const value = { name, paused: false, limits: NO_LIMITS, configured: undefined, only };
+    await (rejection === undefined
+      ? this.#operations.run(operation, {
+          $case: "configureQueue",
+          value: { ...value, removesKeys: true },
+        })
+      : this.#operations.reject(operation, rejection));
+  }
+
   async #configure(
     operation: Operation | undefined,
     command: ConfigureQueueCommand,
@@ -172,9 +183,8 @@ function tableFullError(): QueueError {
 function resolvedLimits(limits: QueueLimits = NO_LIMITS): QueueLimits {
   const { concurrency, rate, workerWaitMs } = limits;
   const weight = limits.weight === 0 ? DEFAULT_WEIGHT : limits.weight;
-  const isWithinLimit = concurrency <= MAX.concurrency;
-  requireThat(isWithinLimit, "concurrency", `must be at most ${MAX.concurrency}`);
-  requireThat(weight <= MAX.weight, "weight", `must be 1 to ${MAX.weight}`);
+  checkConcurrency(concurrency, "concurrency");
+  checkWeight(weight);
   const isWaitWithinLimit = (workerWaitMs ?? 0) <= MAX.workerWaitMs;
   requireThat(isWaitWithinLimit, "workerWaitMs", `must be at most ${MAX.workerWaitMs}`);
   const perKey = limits.perKey && resolvedPerKey(limits.perKey);
@@ -195,30 +205,9 @@ function resolvedLimits(limits: QueueLimits = NO_LIMITS): QueueLimits {
 
 function resolvedPerKey({ concurrency, rate, ordered }: PerKeyLimits): PerKeyLimits {
   const field = "perKey.concurrency";
-  requireThat(concurrency <= MAX.concurrency, field, `must be at most ${MAX.concurrency}`);
+  checkConcurrency(concurrency, field);
   requireThat(!ordered || concurrency <= 1, field, ORDERED_CONCURRENCY_RULE);
-  requireThat(
-    rate?.fixedWindow !== true,
-    "perKey.rate.fixedWindow",
-    "must be absent: set a burst instead",
-  );
-  return { concurrency, rate: rate && resolvedRate(rate, "perKey.rate"), ordered };
-}
-
-function resolvedRate({ count, perMs, burst, fixedWindow }: RateLimit, field: string): RateLimit {
-  requireThat(
-    count >= 1 && count <= MAX.rateCount,
-    `${field}.count`,
-    `must be 1 to ${MAX.rateCount}`,
-  );
-  requireThat(
-    perMs >= 1 && perMs <= MAX.ratePerMs,
-    `${field}.perMs`,
-    `must be 1 to ${MAX.ratePerMs}`,
-  );
-  requireThat(burst <= MAX.rateCount, `${field}.burst`, `must be 1 to ${MAX.rateCount}`);
-  if (fixedWindow === true) return { count, perMs, burst: count, fixedWindow };
-  return { count, perMs, burst: burst === 0 ? defaultBurst({ count, perMs }) : burst };
+  return { concurrency, rate: rate && resolvedSpacedRate(rate, "perKey.rate"), ordered };
 }
 
 // Queue limits from the configuration are written to the log only when the configuration changes. Until then,

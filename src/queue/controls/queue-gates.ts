@@ -1,17 +1,22 @@
-// Decides which queues may start a task, based on the leader's speculative state. It counts every proposed
-// command and assignment, committed or not. Each leader term has its own instance.
+// Decides which tasks the limits of their queue, their key and their named limits allow to start, based on the
+// leader's speculative state. It counts every proposed command and assignment, committed or not. Each leader term has
+// its own instance.
 import type { QueueRetention } from "../../gen/mesh/v1/queue.js";
-import type { Assignment, ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
+import type {
+  Assignment,
+  ConfigureLimitCommand,
+  ConfigureQueueCommand,
+} from "../../gen/mesh/v1/command.js";
 import { timerDelayMs } from "../log-time/clocks.js";
 import type { RunningTask } from "../../contract/worker-protocol.js";
-import { appliesTo, QueueTable } from "../state/queue-table.js";
+import { ALL_QUEUES, appliesIn, NO_LIMIT } from "../state/limit-table.js";
+import { appliesTo, QueueTable, type StartedTask } from "../state/queue-table.js";
 import { NO_KEY } from "../task/backlog-query.js";
 import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
 
-/** A queue's current limits and usage, for diagnostics. */
-export interface QueueUsage {
+/** The settings and usage of a limit in any scope: a queue, a key or a name. */
+export interface Usage {
   readonly paused: boolean;
-  readonly pausedByCopy?: boolean | undefined;
   readonly running: number;
   /** 0 means unlimited. */
   readonly concurrency: number;
@@ -19,12 +24,23 @@ export interface QueueUsage {
   readonly nextStartMs: number;
 }
 
-export interface KeyUsage extends Omit<QueueUsage, "paused" | "pausedByCopy"> {
-  /** Whether the table of key rates is too full to track this key. */
-  readonly isRateTableFull: boolean;
+export interface QueueUsage extends Usage {
+  readonly pausedByCopy?: boolean | undefined;
 }
 
-type CountedTask = Pick<Assignment, "queue" | "type" | "concurrencyKey">;
+export interface KeyUsage extends Usage {
+  /** Whether the table of key rates is too full to track this key. */
+  readonly isRateTableFull?: boolean;
+}
+
+/** When a paused key opens. It is finite, because Infinity means that the end of a running task opens the key. */
+export const UNTIL_RESUMED_MS = Number.MAX_SAFE_INTEGER;
+
+/** 0 means now. Infinity means not until a task finishes or the settings change. */
+function opensAtMs({ paused, running, concurrency, nextStartMs }: Usage): number {
+  return paused || (concurrency > 0 && running >= concurrency) ? Infinity : nextStartMs;
+}
+
 type DebouncedTask = Pick<Assignment, "queue" | "type" | "debounceKey">;
 
 export class QueueGates {
@@ -38,10 +54,11 @@ export class QueueGates {
   /** The same by "<queue>:<type>". */
   readonly #runningByType = new HighChurnMap<string, number>();
   /**
-   * Running tasks by "<queue>:<key>". They are counted even without a limit, because one can be set at any
-   * time.
+   * Running tasks by "<queue>:<key>", and their total under `ALL_QUEUES`. They are counted even without a limit,
+   * because one can be set at any time.
    */
   readonly #runningByKey = new HighChurnMap<string, number>();
+  readonly #runningByLimit = new HighChurnMap<string, number>();
   readonly #debounceHolds = new Map<string, number>();
 
   /**
@@ -52,6 +69,7 @@ export class QueueGates {
   constructor(committed: QueueTable = new QueueTable(), running: Iterable<RunningTask> = []) {
     this.#speculative.restore(committed.toSnapshot());
     this.#speculative.keyRates.restore(committed.keyRates.toSnapshot());
+    this.#speculative.limits.restore(committed.limits.toSnapshot());
     for (const { assignment } of running) this.#adjustCounts(assignment, 1);
   }
 
@@ -66,8 +84,7 @@ export class QueueGates {
   opensAtMs(queue: string, type: string): number {
     if (this.closedQueues.has(queue) || this.unreadQueues.has(queue)) return Infinity;
     if (this.#speculative.get(queue) === undefined) return 0;
-    const { paused, running, concurrency, nextStartMs } = this.usageOf(queue, type);
-    return paused || (concurrency > 0 && running >= concurrency) ? Infinity : nextStartMs;
+    return opensAtMs(this.usageOf(queue, type));
   }
 
   /** Whether nothing restricts when the queue's tasks start. */
@@ -80,33 +97,89 @@ export class QueueGates {
    * A prefetched task counts as running, so per-key concurrency and ordering still hold. Rate limits rule out
    * prefetch, because they need actual start times.
    */
-  allowsPrefetch(queue: string): boolean {
+  allowsPrefetch({ queue, concurrencyKey: key = NO_KEY, uses }: StartedTask): boolean {
     const { concurrency, rate, perKey } = this.#speculative.limitsOf(queue);
-    return concurrency === 0 && rate === undefined && perKey?.rate === undefined;
+    if (concurrency > 0 || (rate ?? perKey?.rate ?? uses) !== undefined) return false;
+    const own = this.#speculative.limits.allOfKey(key);
+    return !own.some((one) => one.limit.rate !== undefined && appliesIn(one, queue));
   }
 
   isOrdered(queue: string): boolean {
     return this.#speculative.isOrdered(queue);
   }
 
-  /** Like `opensAtMs`, but for the limits of one key. */
-  keyOpensAtMs(queue: string, key: string, nowMs: number): number {
-    if (key === NO_KEY || this.#speculative.limitsOf(queue).perKey === undefined) return 0;
-    const { running, concurrency, nextStartMs } = this.keyUsageOf(queue, key, nowMs);
-    return concurrency > 0 && running >= concurrency ? Infinity : nextStartMs;
+  isKeyPaused(queue: string, key: string): boolean {
+    return this.#speculative.limits.isPaused(key, queue);
   }
 
+  /** Like `opensAtMs`, but for the limits of one key. */
+  keyOpensAtMs(queue: string, key: string, nowMs: number): number {
+    if (key === NO_KEY) return 0;
+    const hasSettings = this.#speculative.limits.allOfKey(key).length > 0;
+    if (!hasSettings && this.#speculative.limitsOf(queue).perKey === undefined) return 0;
+    if (this.isKeyPaused(queue, key)) return UNTIL_RESUMED_MS;
+    return Math.max(
+      opensAtMs(this.keyUsageOf(queue, key, nowMs)),
+      hasSettings ? opensAtMs(this.keyUsageOf(ALL_QUEUES, key, nowMs)) : 0,
+    );
+  }
+
+  /** @param queue `ALL_QUEUES` for the key's limits on all of them together */
   keyUsageOf(queue: string, key: string, nowMs: number): KeyUsage {
-    const { keyRates } = this.#speculative;
-    const rate = this.#speculative.limitsOf(queue).perKey?.rate;
+    const { keyRates, limits } = this.#speculative;
+    const own = limits.ofKey(key, queue);
+    const rate = this.#speculative.perKeyRateOf(queue, key);
     // Sweep here, because a full table blocks the starts that would otherwise sweep it.
     keyRates.sweep(nowMs);
     return {
-      running: this.#runningByKey.get(`${queue}:${key}`) ?? 0,
-      concurrency: this.#keyConcurrency(queue),
-      nextStartMs: rate === undefined ? 0 : keyRates.nextStartMs(queue, key, rate),
+      paused: own?.limit.paused === true,
+      running: this.runningOfKey(queue, key),
+      concurrency: this.#keyConcurrency(queue, key),
+      nextStartMs: rate ? keyRates.nextStartMs(queue, key, rate) : (own?.nextStartMs ?? 0),
       isRateTableFull: rate !== undefined && !keyRates.hasCapacityFor(queue, key),
     };
+  }
+
+  /** How many tasks the key starts in one turn. */
+  keyWeightOf(queue: string, key: string): number {
+    const { limits } = this.#speculative;
+    return (
+      limits.ofKey(key, queue)?.limit.weight || limits.ofKey(key, ALL_QUEUES)?.limit.weight || 1
+    );
+  }
+
+  /** A limit that has been deleted holds nothing back. */
+  limitUsageOf(name: string): Usage {
+    const allowance = this.#speculative.limits.named.get(name);
+    return {
+      paused: false,
+      running: this.#runningByLimit.get(name) ?? 0,
+      concurrency: allowance?.limit.concurrency ?? 0,
+      nextStartMs: allowance?.nextStartMs ?? 0,
+    };
+  }
+
+  limitBlockedUntilMs(name: string): number {
+    return this.#speculative.limits.named.get(name)?.limit.blockedUntilMs ?? 0;
+  }
+
+  /** Like `opensAtMs`, but for a named limit, whatever the amount. See `limitFitsAtMs`. */
+  limitOpensAtMs(name: string): number {
+    return Math.max(this.limitBlockedUntilMs(name), opensAtMs(this.limitUsageOf(name)));
+  }
+
+  /**
+   * The earliest time at which a named limit has a slot and room for the amount.
+   * @param claim what it must also keep for another task
+   */
+  limitFitsAtMs(name: string, amount: number, claim?: { readonly amount: number }): number {
+    const allowance = this.#speculative.limits.named.get(name);
+    const { concurrency, rate } = allowance?.limit ?? NO_LIMIT;
+    const total = amount + (claim?.amount ?? 0);
+    if (claim !== undefined && total > (rate?.count ?? Infinity)) return Infinity;
+    const running = (this.#runningByLimit.get(name) ?? 0) + (claim === undefined ? 0 : 1);
+    const nextStartMs = allowance?.fitsAtMs(total) ?? 0;
+    return opensAtMs({ paused: false, running, concurrency, nextStartMs });
   }
 
   /** @param type omits the settings that apply only to another type */
@@ -136,25 +209,38 @@ export class QueueGates {
     return this.#runningByType.get(`${queue}:${type}`) ?? 0;
   }
 
-  /** Records that an entry with time `atMs` assigned one of the queue's tasks. */
-  recordStart(task: CountedTask, atMs: number): void {
+  /** @param queue `ALL_QUEUES` for the total */
+  runningOfKey(queue: string, key: string): number {
+    return this.#runningByKey.get(`${queue}:${key}`) ?? 0;
+  }
+
+  /** Records that an entry with time `atMs` assigned the task. */
+  recordStart(task: StartedTask, atMs: number): void {
     this.#adjustCounts(task, 1);
-    this.#speculative.recordStart(task.queue, atMs, task.concurrencyKey, task.type);
+    this.#speculative.recordStart(task, atMs);
   }
 
-  /** Records the proposed end of a running task. Returns whether its key drops below its concurrency limit. */
-  recordEnd(task: CountedTask): boolean {
-    return this.#adjustCounts(task, -1) === this.#keyConcurrency(task.queue) - 1;
+  /**
+   * Records the proposed end of a running task.
+   * @returns the queue in which its key drops below a concurrency limit, or `ALL_QUEUES`; undefined if there is none
+   */
+  recordEnd(task: StartedTask): string | undefined {
+    this.#adjustCounts(task, -1);
+    const { queue, concurrencyKey: key } = task;
+    if (key === undefined) return undefined;
+    if (this.#hasLastSlot(ALL_QUEUES, key)) return ALL_QUEUES;
+    return this.#hasLastSlot(queue, key) ? queue : undefined;
   }
 
-  /** Counts a handler that outlives its attempt against its key, but not against its queue. */
+  /** Counts a handler that outlives its attempt against its key in that queue, but against no other limit. */
   holdKey(queue: string, key: string): void {
     addTo(this.#runningByKey, `${queue}:${key}`, 1);
   }
 
   /** Undoes `holdKey`. Returns whether the key drops below its concurrency limit. */
   releaseKey(queue: string, key: string): boolean {
-    return addTo(this.#runningByKey, `${queue}:${key}`, -1) === this.#keyConcurrency(queue) - 1;
+    addTo(this.#runningByKey, `${queue}:${key}`, -1);
+    return this.#hasLastSlot(queue, key);
   }
 
   holdDebounceKey(task: DebouncedTask): void {
@@ -175,19 +261,30 @@ export class QueueGates {
     this.#speculative.configure(command, atMs);
   }
 
-  #keyConcurrency(queue: string): number {
-    const { perKey } = this.#speculative.limitsOf(queue);
-    return perKey?.ordered === true ? 1 : (perKey?.concurrency ?? 0);
+  configureLimit(command: ConfigureLimitCommand, atMs: number): void {
+    this.#speculative.limits.configure(command, atMs);
   }
 
-  /** Returns the new count of the key. */
-  #adjustCounts(
-    { queue, type, concurrencyKey: key }: CountedTask,
-    delta: 1 | -1,
-  ): number | undefined {
+  #keyConcurrency(queue: string, key: string): number {
+    const { perKey } = this.#speculative.limitsOf(queue);
+    if (perKey?.ordered === true) return 1;
+    const own = this.#speculative.limits.ofKey(key, queue)?.limit.concurrency;
+    return own || (perKey?.concurrency ?? 0);
+  }
+
+  /** Whether the key is exactly one task below its concurrency limit. */
+  #hasLastSlot(queue: string, key: string): boolean {
+    const concurrency = this.#keyConcurrency(queue, key);
+    return concurrency > 0 && this.runningOfKey(queue, key) === concurrency - 1;
+  }
+
+  #adjustCounts({ queue, type, concurrencyKey: key, uses }: StartedTask, delta: 1 | -1): void {
     addTo(this.#runningByQueue, queue, delta);
     addTo(this.#runningByType, `${queue}:${type}`, delta);
-    return key === undefined ? undefined : addTo(this.#runningByKey, `${queue}:${key}`, delta);
+    for (const { name } of uses?.items ?? []) addTo(this.#runningByLimit, name, delta);
+    if (key === undefined) return;
+    addTo(this.#runningByKey, `${queue}:${key}`, delta);
+    addTo(this.#runningByKey, `${ALL_QUEUES}:${key}`, delta);
   }
 }
 
@@ -199,40 +296,10 @@ function addTo(
   counts: Pick<HighChurnMap<string, number>, "get" | "set" | "delete">,
   name: string,
   delta: number,
-): number {
+): void {
   const count = (counts.get(name) ?? 0) + delta;
   if (count === 0) counts.delete(name);
   else counts.set(name, count);
-  return count;
-}
-
-// Shares starts among queues by stride scheduling (Waldspurger 1995). A queue of weight 3 starts three tasks
-// for each one from a queue of weight 1, regardless of their backlogs.
-
-/** Maximum queues whose virtual time is tracked. An evicted queue is treated as new. */
-const MAX_TRACKED_QUEUES = 8_192;
-
-export class FairShare {
-  /** Virtual time of each queue's next turn, least recently served first. */
-  readonly #passes = new Map<string, number>();
-  /** Virtual time of the last turn. Never decreases. */
-  #currentPass = 0;
-
-  /** The queue with the lowest pass goes next. An idle queue accumulates no credit. */
-  passOf(queue: string): number {
-    return Math.max(this.#passes.get(queue) ?? 0, this.#currentPass);
-  }
-
-  /** Records a turn, advancing the queue's virtual time by 1 / weight. */
-  recordTurn(queue: string, weight: number): void {
-    const pass = this.passOf(queue);
-    this.#currentPass = pass;
-    this.#passes.delete(queue);
-    this.#passes.set(queue, pass + 1 / weight);
-    if (this.#passes.size <= MAX_TRACKED_QUEUES) return;
-    const [oldest] = this.#passes.keys();
-    if (oldest !== undefined) this.#passes.delete(oldest);
-  }
 }
 
 // A single timer for the next time at which a rate-limited queue may start a task.

@@ -2,6 +2,7 @@
 // those before it. Each component's `Parts` interface lists what it uses from them.
 // Events that flow the other way go through callbacks, which leader.ts handles.
 import { createPolicy } from "../balancing/policies.js";
+import { LimitControls } from "../controls/limit-controls.js";
 import { QueueControls } from "../controls/queue-controls.js";
 import { QueueGates } from "../controls/queue-gates.js";
 import { PendingSet } from "../pending/pending-set.js";
@@ -265,6 +266,7 @@ export function createRequestHandlers(
     variables: new VariableWriter(handlerParts),
     transactions: new Transactions(handlerParts),
     queues: new QueueControls(parts.queues, operations),
+    limits: new LimitControls({ queues: parts.queues, operations, version }),
     schedules: new Schedules({
       ...shared,
       operations,

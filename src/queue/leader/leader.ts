@@ -46,6 +46,7 @@ export class QueueLeader {
   readonly roster: WorkerRoster;
   readonly types: RequestHandlers["types"];
   readonly holds: Scheduler["holds"];
+  readonly gates: Pick<Scheduler["gates"], "runningOfKey" | "limitUsageOf">;
   readonly placements: Scheduler["placements"];
   readonly flowControl: RequestHandlers["flowControl"];
   readonly submissions: RequestHandlers["submissions"];
@@ -54,6 +55,7 @@ export class QueueLeader {
   readonly variables: RequestHandlers["variables"];
   readonly transactions: RequestHandlers["transactions"];
   readonly queues: RequestHandlers["queues"];
+  readonly limits: RequestHandlers["limits"];
   readonly schedules: RequestHandlers["schedules"];
   readonly attempts: Supervisor["attempts"];
   readonly recall: Supervisor["recall"];
@@ -83,6 +85,7 @@ export class QueueLeader {
     this.workers = this.#scheduler.workers;
     this.roster = new WorkerRoster({ ...this.#parts, ...this.#scheduler });
     this.types = this.#handlers.types;
+    this.gates = this.#scheduler.gates;
     this.holds = this.#scheduler.holds;
     this.holds.inherit(parts.aborted?.toSnapshot() ?? [], parts.now());
     this.placements = this.#scheduler.placements;
@@ -93,6 +96,7 @@ export class QueueLeader {
     this.variables = this.#handlers.variables;
     this.transactions = this.#handlers.transactions;
     this.queues = this.#handlers.queues;
+    this.limits = this.#handlers.limits;
     this.schedules = this.#handlers.schedules;
     this.attempts = this.#supervisor.attempts;
     this.recall = this.#supervisor.recall;

@@ -1,5 +1,6 @@
 // Plans the Redis reads of one line and loads their results into its cache. A read refills the flows that are
 // low, and continues the scan for evicted keys: those that have pending tasks in Redis but no flow in memory.
+import { UNTIL_RESUMED_MS } from "../controls/queue-gates.js";
 import { taskSequence } from "../state/committed-entry.js";
 import { type FlowQuery, type LinePage, type LineQuery, NO_KEY } from "../task/backlog-query.js";
 import { type Flow, UNREAD } from "./round-robin.js";
@@ -63,9 +64,12 @@ export class LineLoader {
     this.#scanDueMs = 0;
   }
 
-  /** Scans again after a change to the per-key limits, because any evicted key may now be runnable. */
-  handleLimitChange(): void {
-    if (this.hasEvictedKeys) this.requestScan();
+  /**
+   * Scans again after a change to the limits of keys, because an evicted key may now be runnable.
+   * @param index the newest entry that may have a task of such a key
+   */
+  handleLimitChange(index: number): void {
+    if (this.hasEvictedKeys) this.recordEviction(index);
     this.#scanPausedUntilMs = 0;
   }
 
@@ -151,7 +155,8 @@ export class LineLoader {
       if (first === undefined || isRateLimited) scan.blockedKeys += 1;
       else scan.runnableKeys += 1;
       if (first === undefined || cache.flows.has(key)) continue;
-      const staysEvicted = isRateLimited && !cache.canThrottleKey;
+      const staysEvicted =
+        isRateLimited && (opensAtMs === UNTIL_RESUMED_MS || !cache.canThrottleKey);
       if (staysEvicted) this.#scanDueMs = Math.min(this.#scanDueMs, opensAtMs);
       else if (first.sequence >= scan.beforeSequence) this.requestScan();
       else {

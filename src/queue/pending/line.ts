@@ -1,9 +1,11 @@
-// A line is the set of pending tasks that share a queue, priority, type and labels, so the same workers can run
-// all of them. This class decides which of its concurrency keys are in memory. `RoundRobin` orders those keys,
+// A line is the set of pending tasks that share a queue, priority, type, labels and named limits, so the same workers
+// can run all of them. This class decides which of its concurrency keys are in memory. `RoundRobin` orders those keys,
 // `LineCache` holds their tasks, and `LineLoader` reads the rest from Redis.
 //
 // Invariant: a pending task is in its flow, or past that flow's cursor, or its key is evicted and a scan
-// will find it. The exception is an ordered key, of which only the oldest unfinished task (its head) is loaded.
+// will find it. A paused key is always evicted, so that its backlog takes no memory from others.
+// The exception is an ordered key, of which only the oldest unfinished task (its head) is loaded.
+import { UNTIL_RESUMED_MS } from "../controls/queue-gates.js";
 import { keyOf, type LineId, NO_KEY } from "../task/backlog-query.js";
 import type { PendingTask } from "../task/pending-task.js";
 import { COMPLETE, type Flow, UNREAD, RoundRobin } from "./round-robin.js";
@@ -15,6 +17,7 @@ export class Line implements LineId {
   readonly priority: number;
   readonly type: string;
   readonly requires: readonly string[];
+  readonly uses: LineId["uses"];
   readonly loader: LineLoader;
   readonly #context: LineContext;
   readonly #roundRobin: RoundRobin;
@@ -36,6 +39,7 @@ export class Line implements LineId {
     this.priority = id.priority;
     this.type = id.type;
     this.requires = id.requires;
+    this.uses = id.uses;
     this.#context = context;
     this.#roundRobin = new RoundRobin(context);
     this.#cache = new LineCache(id, context, this.#roundRobin);
@@ -75,7 +79,7 @@ export class Line implements LineId {
     const flow = cache.flows.get(key) ?? this.#admit(key);
     if (flow === undefined) {
       cache.evict(task, index);
-      this.loader.recordEviction(index);
+      this.#recordEviction(key, index);
       return;
     }
     cache.insert(flow, task, index);
@@ -108,10 +112,17 @@ export class Line implements LineId {
       roundRobin.setState(flow, "blocked");
       // Keys at their concurrency limit stay in memory, because the running tasks limit their number.
       if (untilMs === Infinity) continue;
-      if (this.#cache.canThrottleKey) roundRobin.throttle(flow, untilMs);
+      if (untilMs < UNTIL_RESUMED_MS && this.#cache.canThrottleKey)
+        roundRobin.throttle(flow, untilMs);
       else this.#evictFlow(flow, untilMs);
     }
     return undefined;
+  }
+
+  /** The key's place in the round robin, or 0 if the key is not ready. */
+  ticketOf(key: string): number {
+    const flow = this.#cache.flows.get(key);
+    return flow?.state === "ready" ? flow.ticket : 0;
   }
 
   /** The key's oldest task, if the key is ready. */
@@ -142,11 +153,17 @@ export class Line implements LineId {
     if (flow !== undefined) this.#roundRobin.unblock(flow);
   }
 
+  /** Examines a key again after a change to its own settings. It may be evicted. */
+  keyChanged(key: string): void {
+    this.unblock(key);
+    this.loader.handleLimitChange(this.#newestIndex);
+  }
+
   /** Unblocks all keys after a change to the per-key limits. */
   unblockAll(): void {
     this.#roundRobin.wake(Infinity);
     for (const flow of this.#cache.flows.values()) this.#roundRobin.unblock(flow);
-    this.loader.handleLimitChange();
+    this.loader.handleLimitChange(this.#newestIndex);
   }
 
   /** Evicts the key, unless its first task is older than `fromSequence`. */
@@ -205,13 +222,20 @@ export class Line implements LineId {
   /** Opens a flow for the key if there is space. Tasks without a key always get one. */
   #admit(key: string): Flow | undefined {
     if (key === NO_KEY) return this.#cache.open(key, COMPLETE);
-    if (!this.#canAdmitKey) return undefined;
+    if (!this.#canAdmitKey || this.#context.gate.isKeyPaused(this.queue, key)) return undefined;
     return this.#cache.open(key, this.loader.hasEvictedKeys ? UNREAD : COMPLETE);
   }
 
   #evictFlow(flow: Flow, untilMs = 0): void {
     this.#cache.truncate(flow, 0);
     this.#cache.close(flow);
-    this.loader.recordEviction(flow.newestIndex, untilMs);
+    this.#recordEviction(flow.key, flow.newestIndex, untilMs);
+  }
+
+  /** The tasks of a paused key cause no scan until it is resumed. */
+  #recordEviction(key: string, index: number, untilMs = 0): void {
+    if (this.#context.gate.isKeyPaused(this.queue, key))
+      this.loader.recordEviction(0, UNTIL_RESUMED_MS);
+    else this.loader.recordEviction(index, untilMs);
   }
 }

@@ -1,15 +1,25 @@
 // The pending tasks in the leader's memory: a cache of the backlog in Redis, within one shared budget.
 // scheduling-round.ts decides their order, and leader/redis-pipeline/backlog.ts refills the cache.
 //
-// Tasks are grouped into lines, one for each combination of queue, priority, type and labels (line.ts).
-// A line has one flow for each concurrency key (round-robin.ts). A task's sequence is its position in submission order.
+// Tasks are grouped into lines, one for each combination of queue, priority, type, labels and named limits
+// (line.ts). A line has one flow for each concurrency key (round-robin.ts). A task's sequence is its position in submission order.
 import { QueueGates } from "../controls/queue-gates.js";
+import { ALL_QUEUES } from "../state/limit-table.js";
 import { submissionIndex } from "../state/committed-entry.js";
-import { keyOf, type LineId, lineName, NO_KEY, parseLineName } from "../task/backlog-query.js";
+import {
+  keyOf,
+  type LineId,
+  lineName,
+  NO_KEY,
+  parseLineName,
+  usesSameLimits,
+} from "../task/backlog-query.js";
 import type { PendingTask } from "../task/pending-task.js";
+import { LimitClaims } from "./limit-claims.js";
 import type { LineContext } from "./line-cache.js";
 import { Line } from "./line.js";
-import { SchedulingRound, PriorityLevels } from "./scheduling-round.js";
+import { PriorityLevels } from "./priority-levels.js";
+import { SchedulingRound } from "./scheduling-round.js";
 
 export interface PendingLimits {
   /**
@@ -52,6 +62,7 @@ export class PendingSet {
   readonly #isWithheld: (task: PendingTask) => boolean;
   readonly #context: LineContext;
   readonly #levels: PriorityLevels;
+  readonly #claims: LimitClaims;
   readonly #lines = new Map<string, Line>();
   readonly #pausedLines = new Set<Line>();
   /** Consecutive tasks usually share a line, and this saves building its name for each. */
@@ -84,6 +95,7 @@ export class PendingSet {
       redisIndex: 0,
       lastTicket: 0,
     };
+    this.#claims = new LimitClaims(this.#context.gate);
   }
 
   get lineCount(): number {
@@ -179,18 +191,31 @@ export class PendingSet {
    * Starts a round that picks the tasks to start now. It is invalid once anything else adds or removes a task.
    */
   startRound(nowMs: number): SchedulingRound {
+    const { gate } = this.#context;
+    const isFirst = (line: Line, task: PendingTask): boolean =>
+      line.nextFlow(nowMs)?.tasks.first() === task &&
+      !gate.isPaused(line.queue, line.type) &&
+      this.#isServed(line);
+    this.#claims.keepOnly(isFirst, nowMs);
     return new SchedulingRound({
       levels: this.#levels,
-      gate: this.#context.gate,
+      claims: this.#claims,
+      gate,
       nowMs,
       isWithheld: this.#isWithheld,
       take: this.#take,
     });
   }
 
-  /** Unblocks a key that has dropped below its concurrency limit. */
+  /** Unblocks a key that has dropped below its concurrency limit in a queue, or in `ALL_QUEUES`. */
   unblock(queue: string, key: string): void {
-    for (const line of this.#levels.linesOf(queue)) line.unblock(key);
+    const lines = queue === ALL_QUEUES ? this.#lines.values() : this.#levels.linesOf(queue);
+    for (const line of lines) line.unblock(key);
+  }
+
+  /** Call after the key's settings have changed in the gate. */
+  keyChanged(key: string): void {
+    for (const line of this.#lines.values()) line.keyChanged(key);
   }
 
   /** Call after the queue's controls have changed in the gate. */
@@ -313,6 +338,7 @@ function isSameLine(a: LineId, b: LineId): boolean {
     a.queue === b.queue &&
     a.priority === b.priority &&
     a.requires.length === b.requires.length &&
-    a.requires.every((label, index) => label === b.requires[index])
+    a.requires.every((label, index) => label === b.requires[index]) &&
+    usesSameLimits(a, b)
   );
 }

@@ -47,6 +47,7 @@ export class RoundRobin {
     if (flow.state === "ready") this.#unlink(flow);
     if (flow.state === "blocked") this.#blockedCount -= 1;
     flow.state = state;
+    flow.startsInTurn = 0;
     if (state === "blocked") this.#blockedCount += 1;
     if (state === "ready") this.#append(flow);
   }
@@ -106,6 +107,8 @@ export class Flow {
   exhaustedIndex = -1;
   /** Orders ready flows across lines: the lowest has waited longest for its turn. */
   ticket = 0;
+  /** The tasks that its key has started in the current turn. A key with a weight starts that many. */
+  startsInTurn = 0;
   /** Its neighbours in the round robin. */
   previous: Flow | undefined;
   next: Flow | undefined;

@@ -1,89 +1,27 @@
 // One round of scheduling, which picks the tasks for one log entry. The order is: the highest priority first;
 // within a priority, queues by weight; within a queue, keys in round robin; within a key, the oldest task.
-// Anything that cannot start now is skipped.
-import { FairShare, type QueueGates } from "../controls/queue-gates.js";
+// Anything that cannot start now is skipped. Of the tasks that use named limits, limited-lines.ts picks the one that
+// competes in its queue.
+import type { QueueGates } from "../controls/queue-gates.js";
 import { keyOf } from "../task/backlog-query.js";
-import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { isOverdue } from "../state/assignment-rules.js";
 import { type PendingTask, placeOf } from "../task/pending-task.js";
 import type { Flow } from "./round-robin.js";
 import { MinHeap } from "./min-heap.js";
 import type { Line } from "./line.js";
+import type { LimitClaims } from "./limit-claims.js";
+import { LimitedLines, type Turn } from "./limited-lines.js";
+import type { PriorityLevel, PriorityLevels } from "./priority-levels.js";
 
 /** Maximum overdue tasks that one round removes. They go into one entry, and the round ends at this limit. */
 const MAX_OVERDUE = 1_000;
-/**
- * While aged tasks of lower priorities are runnable, one in this many starts goes to one of those priorities.
- */
-const AGED_START_INTERVAL = 10;
 
 /** Whether a node with a free slot can run the tasks of a line. */
 export type RunnablePredicate = (line: Pick<Line, "queue" | "type" | "requires">) => boolean;
 
-/** The lines of one priority. A task is "aged" once it has waited for `agingMs`. */
-interface PriorityLevel {
-  readonly priority: number;
-  readonly byQueue: Map<string, Set<Line>>;
-  readonly share: FairShare;
-  /** Starts that have bypassed its aged tasks since aging last gave it a start. */
-  bypassCount: number;
-}
-
-/** The scheduling state that outlives a round. */
-export class PriorityLevels {
-  readonly #levels: readonly PriorityLevel[] = Array.from(
-    { length: MAX_PRIORITY + 1 },
-    (_, priority) => ({
-      priority,
-      byQueue: new Map(),
-      share: new FairShare(),
-      bypassCount: 0,
-    }),
-  );
-  #bypassingStarts = 0;
-
-  constructor(readonly agingMs: number) {}
-
-  add(line: Line): void {
-    const byQueue = this.#levels[line.priority]?.byQueue;
-    byQueue?.set(line.queue, (byQueue.get(line.queue) ?? new Set<Line>()).add(line));
-  }
-
-  delete(line: Line): void {
-    const byQueue = this.#levels[line.priority]?.byQueue;
-    const lines = byQueue?.get(line.queue);
-    lines?.delete(line);
-    if (lines?.size === 0) byQueue?.delete(line.queue);
-  }
-
-  linesOf(queue: string): Line[] {
-    const lines: Line[] = [];
-    for (const { byQueue } of this.#levels)
-      for (const line of byQueue.get(queue) ?? []) lines.push(line);
-    return lines;
-  }
-
-  /** The levels that have lines, by ascending priority. */
-  nonEmptyLevels(): PriorityLevel[] {
-    return this.#levels.filter(({ byQueue }) => byQueue.size > 0);
-  }
-
-  /** Which of the `aged` levels gets the next start, if any. */
-  pickAgedLevel(aged: readonly PriorityLevel[]): PriorityLevel | undefined {
-    if (aged.length === 0 || this.#bypassingStarts < AGED_START_INTERVAL - 1) return undefined;
-    return aged.reduce((a, b) => (a.bypassCount > b.bypassCount ? a : b));
-  }
-
-  /** Records that `started` got a start that the `aged` levels could have taken. */
-  countStart(started: PriorityLevel, aged: readonly PriorityLevel[]): void {
-    if (aged.length === 0) return;
-    for (const level of aged) level.bypassCount = level === started ? 0 : level.bypassCount + 1;
-    this.#bypassingStarts = aged.includes(started) ? 0 : this.#bypassingStarts + 1;
-  }
-}
-
 export interface SchedulingRoundParts {
   readonly levels: PriorityLevels;
+  readonly claims: LimitClaims;
   readonly gate: QueueGates;
   readonly nowMs: number;
   readonly isWithheld: (task: PendingTask) => boolean;
@@ -91,7 +29,7 @@ export interface SchedulingRoundParts {
   readonly take: (line: Line, task: PendingTask) => void;
 }
 
-/** The lines of one queue at one priority. */
+/** The lines of one queue at one priority that use no named limit. */
 interface QueueCandidate {
   readonly queue: string;
   /** A line is removed once it has nothing more to start in this round. */
@@ -102,11 +40,16 @@ interface QueueCandidate {
   firstSequence: number;
 }
 
-interface Choice {
+/** What may still start a task at one priority. */
+interface Candidates {
+  readonly queues: MinHeap<QueueCandidate>;
+  readonly limited: LimitedLines;
+}
+
+interface Choice extends Turn {
   readonly level: PriorityLevel;
-  readonly candidate: QueueCandidate;
-  readonly line: Line;
-  readonly task: PendingTask;
+  /** Undefined if the task uses named limits. */
+  readonly candidate: QueueCandidate | undefined;
 }
 
 export class SchedulingRound {
@@ -115,8 +58,8 @@ export class SchedulingRound {
   readonly #levels: PriorityLevel[];
   /** Levels that may still have a runnable aged task. */
   #agedLevels: readonly PriorityLevel[];
-  /** The queues that may still start a task, by priority. */
-  readonly #candidates: (MinHeap<QueueCandidate> | undefined)[] = [];
+  /** By priority. */
+  readonly #candidates: (Candidates | undefined)[] = [];
   #opensAtMs = Infinity;
   readonly #overdue: string[] = [];
 
@@ -126,7 +69,7 @@ export class SchedulingRound {
     this.#agedLevels = parts.levels.agingMs > 0 ? this.#levels.slice(0, -1) : [];
   }
 
-  /** When a queue or key that was skipped for its rate may start a task; Infinity if none was. */
+  /** When a queue, key or named limit that was skipped for its rate may start a task; Infinity if none was. */
   get opensAtMs(): number {
     return this.#opensAtMs;
   }
@@ -159,23 +102,47 @@ export class SchedulingRound {
   }
 
   #choose(level: PriorityLevel, isRunnable: RunnablePredicate): Choice | undefined {
-    const candidates = (this.#candidates[level.priority] ??= candidatesOf(level));
-    for (let next = candidates.first(); next !== undefined; next = candidates.first()) {
-      if (this.#overdue.length >= MAX_OVERDUE) return undefined;
-      const choice = this.#chooseInQueue(level, next, isRunnable);
-      if (choice === undefined) candidates.removeFirst();
-      else if (isOverdue(choice.task, this.#parts.nowMs)) {
-        this.#parts.take(choice.line, choice.task);
+    while (this.#overdue.length < MAX_OVERDUE) {
+      const choice = earlierOf(
+        this.#chooseUnlimited(level, isRunnable),
+        this.#chooseLimited(level, isRunnable),
+      );
+      if (choice === undefined) return undefined;
+      if (isOverdue(choice.task, this.#parts.nowMs)) {
+        this.#remove(choice);
         this.#overdue.push(choice.task.id);
       } else if (
         this.#parts.gate.isDebounceHeld(choice.task) ||
         this.#parts.isWithheld(choice.task)
       ) {
         // It must not block its line. It is read from Redis again when the hold ends.
-        this.#parts.take(choice.line, choice.task);
+        this.#remove(choice);
       } else return choice;
     }
     return undefined;
+  }
+
+  #candidatesOf(level: PriorityLevel): Candidates {
+    return (this.#candidates[level.priority] ??= candidatesOf(level));
+  }
+
+  #chooseUnlimited(level: PriorityLevel, isRunnable: RunnablePredicate): Choice | undefined {
+    const { queues } = this.#candidatesOf(level);
+    for (let next = queues.first(); next !== undefined; next = queues.first()) {
+      const choice = this.#chooseInQueue(level, next, isRunnable);
+      if (choice !== undefined) return choice;
+      queues.removeFirst();
+    }
+    return undefined;
+  }
+
+  #chooseLimited(level: PriorityLevel, isRunnable: RunnablePredicate): Choice | undefined {
+    const { claims, nowMs } = this.#parts;
+    const turn = this.#candidatesOf(level).limited.next(
+      (line) => this.#nextFlow(line, isRunnable),
+      ({ line, task }) => this.#isDue(claims.offer(line, task, nowMs)),
+    );
+    return turn && { ...turn, level, candidate: undefined };
   }
 
   /** The oldest runnable task of the key that has waited longest for its turn. */
@@ -196,7 +163,7 @@ export class SchedulingRound {
       const task = line.firstOf(next.key);
       if (task === undefined || (choice !== undefined && placeOf(task) > placeOf(choice.task)))
         continue;
-      choice = { level, candidate, line, task };
+      choice = { level, candidate, line, flow: next, task };
     }
     return choice;
   }
@@ -212,54 +179,87 @@ export class SchedulingRound {
   }
 
   #hasAged({ byQueue }: PriorityLevel, isRunnable: RunnablePredicate): boolean {
-    const agedAtMs = this.#parts.nowMs - this.#parts.levels.agingMs;
+    const { claims, levels, nowMs } = this.#parts;
+    const agedAtMs = nowMs - levels.agingMs;
     for (const lines of byQueue.values()) {
       for (const line of lines) {
         const task = this.#nextFlow(line, isRunnable)?.tasks.first();
-        if (task !== undefined && task.runAtMs <= agedAtMs) return true;
+        if (task !== undefined && task.runAtMs <= agedAtMs && claims.hasTurn(task, nowMs))
+          return true;
       }
     }
     return false;
   }
 
   #nextFlow(line: Line, isRunnable: RunnablePredicate): Flow | undefined {
-    if (!this.#isOpen(line) || !isRunnable(line)) return undefined;
+    const isOpen = this.#isDue(this.#parts.gate.opensAtMs(line.queue, line.type));
+    if (!isOpen || !isRunnable(line)) return undefined;
     const flow = line.nextFlow(this.#parts.nowMs);
     this.#opensAtMs = Math.min(this.#opensAtMs, line.wakesAtMs);
     return flow;
   }
 
-  #start({ level, candidate, line, task }: Choice): PendingTask {
-    const { levels, gate, nowMs, take } = this.#parts;
-    const { queue, lines } = candidate;
-    take(line, task);
+  #start(choice: Choice): PendingTask {
+    const { levels, gate, nowMs } = this.#parts;
+    const { level, candidate, flow, task } = choice;
+    const { queue } = task;
+    this.#remove(choice);
     levels.countStart(level, this.#agedLevels);
-    // A key gets one turn, however many types it uses.
-    for (const queueLine of lines) queueLine.endTurn(keyOf(task), queueLine === line);
+    flow.startsInTurn += 1;
+    if (flow.state !== "ready" || flow.startsInTurn >= gate.keyWeightOf(queue, flow.key))
+      this.#endTurn(choice);
     gate.recordStart(task, nowMs);
     level.share.recordTurn(queue, gate.weightOf(queue));
-    candidate.pass = level.share.passOf(queue);
-    candidate.firstSequence = firstSequence(lines);
-    this.#candidates[level.priority]?.fixFirst();
+    if (candidate !== undefined) {
+      candidate.pass = level.share.passOf(queue);
+      candidate.firstSequence = firstSequence(candidate.lines);
+      this.#candidatesOf(level).queues.fixFirst();
+    }
     return task;
   }
 
-  #isOpen({ queue, type }: Line): boolean {
-    const opensAtMs = this.#parts.gate.opensAtMs(queue, type);
+  #remove({ line, task }: Choice): void {
+    this.#parts.claims.release(line);
+    this.#parts.take(line, task);
+  }
+
+  /** A key gets one turn, however many types it uses. The line that has started its task goes last. */
+  #endTurn({ level, candidate, line, task }: Choice): void {
+    const key = keyOf(task);
+    const lines = candidate?.lines ?? this.#candidatesOf(level).limited.sharingTurn(line, key);
+    for (const other of lines)
+      if (other !== line && !this.#parts.claims.isHeldBy(other)) other.endTurn(key, false);
+    line.endTurn(key, true);
+  }
+
+  #isDue(opensAtMs: number): boolean {
     if (opensAtMs <= this.#parts.nowMs) return true;
     this.#opensAtMs = Math.min(this.#opensAtMs, opensAtMs);
     return false;
   }
 }
 
-function candidatesOf({ byQueue, share }: PriorityLevel): MinHeap<QueueCandidate> {
-  const candidates = Array.from(byQueue, ([queue, lines]) => ({
-    queue,
-    lines: new Set(lines),
-    pass: share.passOf(queue),
-    firstSequence: firstSequence(lines),
-  }));
-  return new MinHeap(candidates, isBefore);
+function candidatesOf({ byQueue, share }: PriorityLevel): Candidates {
+  const limited: Line[] = [];
+  const queues = Array.from(byQueue, ([queue, all]) => {
+    const lines = new Set<Line>();
+    for (const line of all) {
+      if (line.uses === undefined) lines.add(line);
+      else limited.push(line);
+    }
+    return { queue, lines, pass: share.passOf(queue), firstSequence: firstSequence(lines) };
+  });
+  return { queues: new MinHeap(queues, isBefore), limited: new LimitedLines(limited) };
+}
+
+/** Compares two choices of one priority in the usual order: by queue, then by key, then by age. */
+function earlierOf(a: Choice | undefined, b: Choice | undefined): Choice | undefined {
+  if (a === undefined || b === undefined) return a ?? b;
+  const { share } = a.level;
+  const byQueue = share.passOf(a.task.queue) - share.passOf(b.task.queue);
+  const areRivalKeys = a.task.queue === b.task.queue && a.flow.key !== b.flow.key;
+  const byKey = areRivalKeys ? a.flow.ticket - b.flow.ticket : 0;
+  return (byQueue || byKey || a.task.sequence - b.task.sequence) < 0 ? a : b;
 }
 
 function isBefore(a: QueueCandidate, b: QueueCandidate): boolean {

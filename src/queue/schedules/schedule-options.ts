@@ -16,6 +16,7 @@ const FOLLOWING = [
   "requires",
   "deadlineMs",
   "concurrencyKey",
+  "uses",
   "retention",
 ] as const;
 

@@ -222,6 +222,15 @@ export class Schedules {
     });
   }
 
+  /** The names of the schedules whose next task matches. */
+  namesOf(matches: (task: TaskDefinition) => boolean): string[] {
+    const { table, templates } = this.#parts;
+    return [...table.all()].flatMap(({ schedule }) => {
+      const task = currentTaskOf(schedule, templates);
+      return task !== undefined && matches(task) ? schedule.name : [];
+    });
+  }
+
   /** The state as callers see it. */
   #toPublicState(state: ScheduleState): ScheduleState {
     const { schedule } = state;

@@ -130,6 +130,7 @@ export class AssignmentTable {
         case "releaseHolds":
         case "drainNode":
         case "configureQueue":
+        case "configureLimit":
         case "recordWorkers":
         case "declareTypes":
         case "changeTokens":

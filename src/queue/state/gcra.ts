@@ -26,11 +26,14 @@ export function nextStartMs(
 /**
  * The state after a start at `atMs`. Between any two starts that are w milliseconds apart, fewer than burst +
  * (w + 1) × count / perMs tasks start.
+ *
+ * @param amount what the start takes from the count. It delays the next start, so any amount is admitted equally soon.
  */
 export function afterStart(
   { count, perMs, fixedWindow }: RateLimit,
   state: RateState,
   atMs: number,
+  amount = 1,
 ): RateState {
   if (fixedWindow === true)
     return atMs < state.wholeMs
@@ -39,7 +42,7 @@ export function afterStart(
   // The clock has millisecond resolution, so a start due within the last millisecond is not late.
   const isDue = state.wholeMs >= atMs || (state.wholeMs === atMs - 1 && state.parts > 0);
   const base = isDue ? state : { wholeMs: atMs, parts: 0 };
-  const parts = base.parts + perMs;
+  const parts = base.parts + amount * perMs;
   return { wholeMs: base.wholeMs + Math.floor(parts / count), parts: parts % count };
 }
 
@@ -54,4 +57,26 @@ export function afterLimitChange(
 ): RateState {
   const exhaustedMs = atMs + Math.ceil((burst * perMs) / count);
   return { wholeMs: Math.min(wholeMs + (parts > 0 ? 1 : 0), exhaustedMs), parts: 0 };
+}
+
+/** The state of a rate that is set, changed, kept or removed at `atMs`. */
+export function afterRateChange(
+  before: RateLimit | undefined,
+  after: RateLimit | undefined,
+  state: RateState,
+  atMs: number,
+): RateState {
+  // The state of a fixed window means nothing to the other algorithm, and stays valid when its limit changes.
+  if (after === undefined || after.fixedWindow !== before?.fixedWindow) return UNUSED_RATE;
+  const isKept = after.fixedWindow === true || isEqualRate(after, before);
+  return isKept ? state : afterLimitChange(after, state, atMs);
+}
+
+export function isEqualRate(a: RateLimit | undefined, b: RateLimit | undefined): boolean {
+  return (
+    a?.count === b?.count &&
+    a?.perMs === b?.perMs &&
+    a?.burst === b?.burst &&
+    a?.fixedWindow === b?.fixedWindow
+  );
 }

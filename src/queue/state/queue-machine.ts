@@ -342,6 +342,7 @@ function isSetting({ kind }: Command): boolean {
     case "operate":
       return kind.value.command !== undefined && isSetting(kind.value.command);
     case "configureQueue":
+    case "configureLimit":
     case "putSchedule":
     case "deleteSchedule":
     case "fireSchedule":

@@ -2,7 +2,8 @@
 // so pauses and rate limit state survive a leader change.
 import { hasRetention } from "../../contract/resources/queue.js";
 import { hasKeyLimits, NO_KEY_LIMITS } from "../../contract/input/concurrency-keys.js";
-import type { CommandBatch, ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
+import type { LimitUse } from "../../gen/mesh/v1/task.js";
+import type { Assignment, CommandBatch, ConfigureQueueCommand } from "../../gen/mesh/v1/command.js";
 import type {
   ControlTypes,
   QueueControls,
@@ -10,13 +11,23 @@ import type {
   QueueRecord,
   RateLimit,
 } from "../../gen/mesh/v1/queue.js";
-import { afterStart, nextStartMs, type RateState, afterLimitChange, UNUSED_RATE } from "./gcra.js";
+import {
+  afterRateChange,
+  afterStart,
+  isEqualRate,
+  nextStartMs,
+  type RateState,
+  UNUSED_RATE,
+} from "./gcra.js";
 import { KeyRates } from "./key-rates.js";
+import { LimitTable } from "./limit-table.js";
 
 /** Beyond this limit, the leader rejects settings for a new queue, and applying them has no effect. */
 export const MAX_CONFIGURED_QUEUES = 10_000;
 export const DEFAULT_WEIGHT = 1;
 export const NO_LIMITS: QueueLimits = { concurrency: 0, rate: undefined, weight: DEFAULT_WEIGHT };
+
+export type StartedTask = Pick<Assignment, "queue" | "type" | "concurrencyKey" | "uses">;
 
 interface Entry {
   readonly controls: QueueControls & { readonly limits: QueueLimits };
@@ -91,6 +102,8 @@ function typesAfter(
 export class QueueTable {
   /** The rate limit state of concurrency keys, which snapshots store as a separate table. */
   readonly keyRates = new KeyRates();
+  /** Named limits and the settings of single keys, which snapshots also store separately. */
+  readonly limits = new LimitTable();
   readonly #byName = new Map<string, Entry>();
   /** Number of queues with a rate limit. If there are none, assignments need not be inspected. */
   #rateLimitedCount = 0;
@@ -139,17 +152,16 @@ export class QueueTable {
   apply(batch: CommandBatch): void {
     for (const { kind } of batch.commands) {
       if (kind?.$case === "configureQueue") this.configure(kind.value, batch.atMs);
-      else if (kind?.$case === "assign" && this.#rateLimitedCount > 0) {
-        for (const { queue, concurrencyKey, type } of kind.value.assignments) {
-          this.recordStart(queue, batch.atMs, concurrencyKey, type);
-        }
-      }
+      else if (kind?.$case === "configureLimit") this.limits.configure(kind.value, batch.atMs);
+      else if (kind?.$case === "assign" && (this.#rateLimitedCount > 0 || !this.limits.isEmpty))
+        for (const assignment of kind.value.assignments) this.recordStart(assignment, batch.atMs);
     }
   }
 
   /** Applies a command at `atMs`. A queue that is left without settings is removed. */
   configure(command: ConfigureQueueCommand, atMs: number): void {
     const { name, paused, configured, only } = command;
+    if (command.removesKeys === true) this.limits.removeQueue(name);
     const before = this.#byName.get(name);
     if (before === undefined && this.#byName.size >= MAX_CONFIGURED_QUEUES) return;
     const limits = mergeLimits(before?.controls.limits ?? NO_LIMITS, command.limits, only);
@@ -167,25 +179,37 @@ export class QueueTable {
     if (!isEqualRate(perKey?.rate, before?.controls.limits.perKey?.rate)) {
       this.keyRates.changeRate(name, perKey?.rate, atMs);
     }
-    const previousLimit = before?.controls.limits.rate;
-    // The state of a fixed window means nothing to the other algorithm, and stays valid when its limit changes.
-    const isSameAlgorithm = rate?.fixedWindow === previousLimit?.fixedWindow;
-    const previousRate = (isSameAlgorithm ? before?.rate : undefined) ?? UNUSED_RATE;
-    const isSameRate = rate?.fixedWindow === true || isEqualRate(rate, previousLimit);
-    this.#put(
-      after,
-      rate === undefined || isSameRate ? previousRate : afterLimitChange(rate, previousRate, atMs),
-    );
+    const state = before?.rate ?? UNUSED_RATE;
+    this.#put(after, afterRateChange(before?.controls.limits.rate, rate, state, atMs));
   }
 
-  /** Charges a task start to the rate limits of its queue and key. */
-  recordStart(name: string, atMs: number, key?: string, type?: string): void {
-    const entry = this.#byName.get(name);
+  /** Charges a task start to the rates of its queue, its key and its named limits. */
+  recordStart(task: StartedTask, atMs: number): void {
+    const { queue, type, concurrencyKey: key } = task;
+    const entry = this.#byName.get(queue);
     const rate = rateOf(entry, type);
     if (entry !== undefined && rate !== undefined) entry.rate = afterStart(rate, entry.rate, atMs);
-    const keyRate = entry?.controls.limits.perKey?.rate;
+    this.limits.recordStart(task, atMs);
+    const keyRate = key === undefined ? undefined : this.perKeyRateOf(queue, key);
     if (key !== undefined && keyRate !== undefined)
-      this.keyRates.recordStart(name, key, keyRate, atMs);
+      this.keyRates.recordStart(queue, key, keyRate, atMs);
+  }
+
+  /** The queue's rate for every key, unless this key has its own. */
+  perKeyRateOf(queue: string, key: string): RateLimit | undefined {
+    const rate = this.limitsOf(queue).perKey?.rate;
+    return rate && this.limits.ofKey(key, queue)?.limit.rate === undefined ? rate : undefined;
+  }
+
+  /** Whether the task's queue or key is paused, or one of its named limits is blocked. */
+  isStopped({ queue, type, concurrencyKey: key, uses }: StartedTask, nowMs: number): boolean {
+    const isBlocked = ({ name }: LimitUse): boolean =>
+      (this.limits.named.get(name)?.limit.blockedUntilMs ?? 0) > nowMs;
+    return (
+      this.isPaused(queue, type) ||
+      (key !== undefined && this.limits.isPaused(key, queue)) ||
+      uses?.items.some(isBlocked) === true
+    );
   }
 
   toSnapshot(): QueueRecord[] {
@@ -216,8 +240,7 @@ export class QueueTable {
       return;
     }
     if (hasRate(limits)) this.#rateLimitedCount += 1;
-    const rateState = controls.limits.rate === undefined ? UNUSED_RATE : rate;
-    this.#byName.set(controls.name, { controls, rate: rateState });
+    this.#byName.set(controls.name, { controls, rate });
   }
 }
 
@@ -244,13 +267,4 @@ function rateOf(entry: Entry | undefined, type: string | undefined): RateLimit |
 
 function hasRate({ rate, perKey }: QueueLimits): boolean {
   return rate !== undefined || perKey?.rate !== undefined;
-}
-
-function isEqualRate(a: RateLimit | undefined, b: RateLimit | undefined): boolean {
-  return (
-    a?.count === b?.count &&
-    a?.perMs === b?.perMs &&
-    a?.burst === b?.burst &&
-    a?.fixedWindow === b?.fixedWindow
-  );
 }

@@ -12,6 +12,7 @@ import {
 } from "../../gen/mesh/v1/snapshot.js";
 import { WorkerRecord } from "../../gen/mesh/v1/attention.js";
 import { DeclaredType } from "../../gen/mesh/v1/command.js";
+import { LimitRecord } from "../../gen/mesh/v1/limit.js";
 import { QueueRecord } from "../../gen/mesh/v1/queue.js";
 import { ScheduleRuns, ScheduleState } from "../../gen/mesh/v1/schedule.js";
 import { TokenChanges } from "../../gen/mesh/v1/token.js";
@@ -105,6 +106,7 @@ export function replicatedTables(tables: Tables): readonly ReplicatedTable[] {
     { name: "queues", isSetting: true, ...storedAs(QueueRecord, queues) },
     { name: "types", isSetting: true, ...storedAs(DeclaredType, types) },
     { name: "tokens", isSetting: true, ...storedAs(TokenChanges, tables.tokens) },
+    { name: "limits", isSetting: true, ...storedAs(LimitRecord, queues.limits) },
     { name: "key-rates", isSetting: false, ...storedAs(KeyRatesRecord, queues.keyRates) },
     {
       name: "suspensions",

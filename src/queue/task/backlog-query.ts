@@ -1,14 +1,21 @@
 // How the scheduler queries the backlog in Redis. A line holds the pending tasks with the same queue, priority,
-// type and labels. A flow is the part of a line with one concurrency key.
+// type, labels and named limits. A flow is the part of a line with one concurrency key.
 import type { Place, StoredPendingTask } from "./pending-task.js";
 
 /** The key under which tasks without a concurrency key are scheduled. */
 export const NO_KEY = "";
 /** Types and labels contain no control characters. */
 const SEPARATOR = "\u0001";
+const LIMIT_SEPARATOR = "\u0002";
 
 /** What the tasks of a line have in common. The same workers can run all of them. */
-export type LineId = Pick<StoredPendingTask, "queue" | "priority" | "type" | "requires">;
+export interface LineId extends Pick<
+  StoredPendingTask,
+  "queue" | "priority" | "type" | "requires"
+> {
+  /** A task that waits for a named limit is in another line than those that do not use it. */
+  readonly uses?: { readonly items: readonly { readonly name: string }[] } | undefined;
+}
 
 export interface QueueKey {
   readonly queue: string;
@@ -60,13 +67,25 @@ export function keyOf(task: Pick<StoredPendingTask, "concurrencyKey">): string {
 }
 
 /** scripts/lib/backlog-index.lua builds the same name. */
-export function lineName({ queue, priority, type, requires }: LineId): string {
-  const name = `${priority}:${queue}${SEPARATOR}${type}`;
-  return requires.length === 0 ? name : [name, ...requires].join(SEPARATOR);
+export function lineName({ queue, priority, type, requires, uses }: LineId): string {
+  let name = `${priority}:${queue}${SEPARATOR}${type}`;
+  for (const label of requires) name += SEPARATOR + label;
+  for (const use of uses?.items ?? []) name += LIMIT_SEPARATOR + use.name;
+  return name;
 }
 
-export function parseLineName(name: string): LineId {
-  const [lane = "", type = "", ...requires] = name.split(SEPARATOR);
+export function usesSameLimits({ uses: a }: LineId, { uses: b }: LineId): boolean {
+  if (a === undefined || b === undefined) return a === b;
+  return (
+    a.items.length === b.items.length && a.items.every(({ name }, at) => name === b.items[at]?.name)
+  );
+}
+
+export function parseLineName(line: string): LineId {
+  const [head = "", ...limits] = line.split(LIMIT_SEPARATOR);
+  const [lane = "", type = "", ...requires] = head.split(SEPARATOR);
   const colon = lane.indexOf(":");
-  return { priority: Number(lane.slice(0, colon)), queue: lane.slice(colon + 1), type, requires };
+  const uses = limits.length === 0 ? undefined : { items: limits.map((name) => ({ name })) };
+  const priority = Number(lane.slice(0, colon));
+  return { priority, queue: lane.slice(colon + 1), type, requires, uses };
 }

@@ -253,6 +253,7 @@ class Definer {
       request.after.length === 0 && request.parent === "" && request.deadlineMs === undefined;
     requireThat(isPlain, "submit.request", "cannot have after, parent or deadlineMs");
     requireThat(request.onDead === undefined, "submit.request", "cannot have onDead");
+    requireThat(request.uses === undefined, "submit.request", "cannot use named limits");
     // The leader assigns an ordinary submission with such a key before Redis has seen the transactions ahead of it.
     const hasNoKey = request.idempotencyKey === "";
     requireThat(hasNoKey, "submit.request", "cannot have an idempotencyKey: use a session");

@@ -3,6 +3,7 @@ import type { Release } from "../../gen/mesh/v1/command.js";
 import {
   AttemptOutcome,
   type Backoff,
+  type LimitUses,
   type TaskDefinition,
   type TaskIds,
   type TaskStatus,
@@ -27,6 +28,7 @@ export interface StoredPendingTask {
   readonly timeoutMs: number;
   readonly requires: readonly string[];
   readonly concurrencyKey?: string | undefined;
+  readonly uses?: LimitUses | undefined;
   readonly debounceKey?: string | undefined;
   /** Number of node losses that the task may have caused. */
   readonly losses: number;
@@ -88,6 +90,7 @@ export function pendingFromDefinition(task: TaskDefinition, sequence: number): P
     timeoutMs: task.timeoutMs,
     requires: task.requires,
     concurrencyKey: task.concurrencyKey,
+    uses: task.uses,
     debounceKey: undefined,
     losses: 0,
     lapses: 0,
@@ -127,6 +130,7 @@ export function pendingFromRelease(
     timeoutMs: assignment.timeoutMs,
     requires: assignment.requires,
     concurrencyKey: assignment.concurrencyKey,
+    uses: assignment.uses,
     debounceKey: assignment.debounceKey,
     losses: assignment.losses + (reason === AttemptOutcome.LOST ? 1 : 0),
     lapses: assignment.lapses + (reason === AttemptOutcome.LAPSED ? 1 : 0),

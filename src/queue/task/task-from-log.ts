@@ -56,6 +56,7 @@ export function assembleTask(definition: TaskDefinition, state: TaskState): Task
     waitingFor: state.status === TaskStatus.SCHEDULED ? waitReasonOf(definition, state) : undefined,
     metadata: definition.metadata,
     concurrencyKey: definition.concurrencyKey,
+    uses: definition.uses,
     debounce: definition.debounce,
     retention: definition.retention,
     keyScope: definition.keyScope,
@@ -136,6 +137,7 @@ export function hasSameSharedFields(first: TaskDefinition, second: TaskDefinitio
     first.onDead === second.onDead &&
     first.onParentFailure === second.onParentFailure &&
     first.debounce === second.debounce &&
+    first.uses === second.uses &&
     first.retention?.completedMs === second.retention?.completedMs &&
     first.retention?.deadMs === second.retention?.deadMs &&
     // All default backoffs share one object. A caller that sets its own gets full tasks in the response.

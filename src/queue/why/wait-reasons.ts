@@ -5,8 +5,8 @@ import type { Reason } from "../../gen/mesh/v1/task_why.js";
 import { AttemptOutcome, type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import type { BalancerPolicy } from "../balancing/policy.js";
 import type { QueueGates } from "../controls/queue-gates.js";
-import { MAX_RATE_LIMITED_KEYS } from "../state/key-rates.js";
 import type { KeyRelease } from "../task/backlog-query.js";
+import { keyReasons, namedLimitReasons, queueReasons } from "./limit-reasons.js";
 import { nodeReasons, type NodeAvailability } from "./node-reasons.js";
 import { listText, reason, timeText } from "./reason.js";
 
@@ -21,7 +21,7 @@ export interface RedisSyncState {
 }
 
 export interface WaitReasonsParts {
-  readonly gates: Pick<QueueGates, "usageOf" | "keyUsageOf" | "isOrdered" | "isDebounceHeld">;
+  readonly gates: QueueGates;
   readonly workers: { statuses(policy: SharePolicy): readonly NodeAvailability[] };
   readonly policy: SharePolicy;
   /** Whether the task is pending in the leader's memory, so that it can be assigned without Redis. */
@@ -60,8 +60,9 @@ export class WaitReasons {
     const claimedAt = this.#parts.claimedAt(task.id);
     if (claimedAt !== undefined) return [beingAssignedReason(claimedAt, context.appliedIndex)];
     const reasons = [
-      ...this.#queueReasons(task),
+      ...queueReasons(this.#parts.gates, task, this.#parts.now()),
       ...this.#keyReasons(task, context),
+      ...namedLimitReasons(this.#parts.gates, task, this.#parts.now()),
       ...this.#debounceReasons(task),
       ...nodeReasons(this.#parts.workers.statuses(this.#parts.policy), task),
       ...this.#redisReasons(task.id, context),
@@ -91,27 +92,6 @@ export class WaitReasons {
       : [reason("due", message, { atMs: task.runAtMs })];
   }
 
-  #queueReasons({ queue, type }: Task): Reason[] {
-    const { paused, pausedByCopy, running, concurrency, nextStartMs } = this.#parts.gates.usageOf(
-      queue,
-      type,
-    );
-    const reasons: Reason[] = [];
-    const cause = pausedByCopy === true ? ", because this mesh was restored as a copy" : "";
-    if (paused) reasons.push(reason("queue_paused", `its queue ${queue} is paused${cause}`));
-    if (concurrency > 0 && running >= concurrency) {
-      const message = `its queue ${queue} has a concurrency limit of ${concurrency}, with ${running} running`;
-      reasons.push(reason("queue_concurrency", message, { count: running, limit: concurrency }));
-    }
-    if (nextStartMs > this.#parts.now()) {
-      const message =
-        `its queue ${queue} has reached its rate limit: the next task may start at ` +
-        timeText(nextStartMs);
-      reasons.push(reason("queue_rate", message, { atMs: nextStartMs }));
-    }
-    return reasons;
-  }
-
   #debounceReasons({ queue, type, debounce }: Task): Reason[] {
     if (
       debounce === undefined ||
@@ -122,36 +102,24 @@ export class WaitReasons {
     return [reason("key_concurrency", message, { count: 1, limit: 1 })];
   }
 
-  #keyReasons(
-    { id, queue, concurrencyKey: key }: Task,
-    { keyHeadId = id, keyRelease }: WaitContext,
-  ): Reason[] {
+  #keyReasons(task: Task, { keyHeadId = task.id, keyRelease }: WaitContext): Reason[] {
+    const { id, queue, concurrencyKey: key } = task;
     if (key === undefined) return [];
     const { gates, now } = this.#parts;
-    const { running, concurrency, nextStartMs, isRateTableFull } = gates.keyUsageOf(
-      queue,
-      key,
-      now(),
-    );
-    const reasons: Reason[] = [];
-    if (gates.isOrdered(queue) && keyRelease !== undefined) {
-      const message = `its key ${key} is ordered, and the earlier task ${keyHeadId} is dead: retry that task, or skip it with taskmesh ${keyRelease} ${keyHeadId}`;
-      const command = `taskmesh retry ${keyHeadId}`;
-      reasons.push(reason("key_blocked", message, { taskIds: [keyHeadId], command }));
-    } else if (gates.isOrdered(queue) && keyHeadId !== id) {
-      const message = `its key ${key} is ordered, and the earlier task ${keyHeadId} has not finished`;
-      reasons.push(reason("key_order", message, { taskIds: [keyHeadId] }));
-    } else if (concurrency > 0 && running >= concurrency) {
-      const message = `its key ${key} has a concurrency limit of ${concurrency}, with ${running} running`;
-      reasons.push(reason("key_concurrency", message, { count: running, limit: concurrency }));
-    }
-    if (nextStartMs > now()) {
-      const message = isRateTableFull
-        ? `its key ${key} is waiting for room: the mesh already tracks the rates of ${MAX_RATE_LIMITED_KEYS} keys`
-        : `its key ${key} has reached its rate limit: the next task may start at ${timeText(nextStartMs)}`;
-      reasons.push(reason("key_rate", message, { atMs: nextStartMs }));
-    }
-    return reasons;
+    const reasons = keyReasons(gates, queue, key, now());
+    if (!gates.isOrdered(queue) || keyHeadId === id) return reasons;
+    const earlier = `its key ${key} is ordered, and the earlier task ${keyHeadId}`;
+    const taskIds = [keyHeadId];
+    const remedy = `retry that task, or skip it with taskmesh ${keyRelease ?? ""} ${keyHeadId}`;
+    return [
+      keyRelease === undefined
+        ? reason("key_order", `${earlier} has not finished`, { taskIds })
+        : reason("key_blocked", `${earlier} is dead: ${remedy}`, {
+            taskIds,
+            command: `taskmesh retry ${keyHeadId}`,
+          }),
+      ...reasons.filter(({ code }) => code !== "key_concurrency"),
+    ];
   }
 
   /** Only tasks that are not in memory wait for Redis. */

@@ -73,6 +73,11 @@ export const SUBMIT_RULES: Rules<SubmitOptions> = {
   ],
   retention: [isObject, "must be an object, such as { completedMs: 60000 }"],
   concurrencyKey: KEY,
+  uses: [
+    (value) =>
+      isObject(value) && !(Symbol.iterator in value) && Object.values(value).every(isUint32),
+    "must be a plain object of whole numbers, such as { llm: 900 }",
+  ],
   metadata: [
     (value) =>
       isObject(value) && !(Symbol.iterator in value) && Object.values(value).every(isString),

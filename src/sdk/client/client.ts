@@ -40,6 +40,7 @@ import {
   withoutNulls,
 } from "../../rpc/calls/option-rules.js";
 import { itemsOf, requestSender, type SendRequest } from "./requests.js";
+import { Keys, Limits } from "./limits.js";
 import { Queues } from "./queues.js";
 import { Schedules } from "./schedules.js";
 import { jsonOf, SUBMIT_RULES } from "../../rpc/calls/submission.js";
@@ -129,6 +130,10 @@ export interface Connection {
 export class Client<Types extends TaskTypes = TaskTypes> {
   readonly schedules: Schedules<Types>;
   readonly queues: Queues;
+  /** The settings of single concurrency keys, such as tenants. */
+  readonly keys: Keys;
+  /** The named limits that tasks share through `uses`. */
+  readonly limits: Limits;
   readonly #mesh: MeshClient;
   readonly #calls: OpenCalls;
   readonly #request: SendRequest;
@@ -154,6 +159,8 @@ export class Client<Types extends TaskTypes = TaskTypes> {
       this.#results.resultOf(...task),
     );
     this.queues = new Queues(this.#request);
+    this.keys = new Keys(this.#request);
+    this.limits = new Limits(this.#request);
   }
 
   /**

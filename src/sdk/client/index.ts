@@ -57,6 +57,16 @@ export type {
   Queues,
 } from "./queues.js";
 export type {
+  Key,
+  KeyLimits,
+  KeyOptions,
+  Keys,
+  KeySettings,
+  Limit,
+  Limits,
+  LimitSettings,
+} from "./limits.js";
+export type {
   Schedule,
   ScheduledTask,
   ScheduleOptions,

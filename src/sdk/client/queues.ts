@@ -92,7 +92,7 @@ const POSITIVE: Rule = [
   (value) => isUint32(value) && value !== 0,
   "must be a whole number of at least 1, or null for no limit",
 ];
-const LIMIT_RULES: Rules<QueueLimits> = {
+export const LIMIT_RULES: Rules<QueueLimits> = {
   concurrency: POSITIVE,
   rate: [hasAll("count", "perMs"), "must be an object with count and perMs"],
   weight: POSITIVE,
@@ -111,6 +111,16 @@ const PER_KEY_RULES: Rules<PerKeyLimits> = {
   rate: LIMIT_RULES.rate,
   ordered: FLAG,
 };
+
+/** Validates settings that can have a rate. @throws RefusedError "invalid_field" */
+export function validateLimits(
+  rules: Readonly<Record<string, Rule>>,
+  limits: Pick<QueueLimits, "rate">,
+  path = "",
+): void {
+  validateOptions(rules, withoutNulls(limits), path);
+  if (limits.rate) validateOptions(RATE_RULES, withoutNulls(limits.rate), `${path}rate.`);
+}
 
 export class Queues {
   readonly #request: SendRequest;
@@ -135,12 +145,10 @@ export class Queues {
 
   /** Changes the limits that you pass, and keeps the others. */
   async limit(name: string, limits: QueueLimits, options: CallOptions = {}): Promise<Queue> {
-    validateOptions(LIMIT_RULES, withoutNulls(limits));
-    const { rate, perKey, retention } = limits;
+    validateLimits(LIMIT_RULES, limits);
+    const { perKey, retention } = limits;
     if (retention) validateOptions(RETENTION_RULES, withoutNulls(retention), "retention.");
-    if (rate) validateOptions(RATE_RULES, withoutNulls(rate), "rate.");
-    if (perKey) validateOptions(PER_KEY_RULES, withoutNulls(perKey), "perKey.");
-    if (perKey?.rate) validateOptions(RATE_RULES, withoutNulls(perKey.rate), "perKey.rate.");
+    if (perKey) validateLimits(PER_KEY_RULES, perKey, "perKey.");
     const only = limitPathsOf(limits);
     if (only === "") throw invalidField("limits", NO_CHANGE_RULE);
     return this.#call("limitQueue", { name, limits: wireLimits(limits), only }, options);
@@ -154,6 +162,15 @@ export class Queues {
   /** Resumes a paused queue. */
   async resume(name: string, options: CallOptions = {}): Promise<Queue> {
     return this.#call("resumeQueue", { name }, options);
+  }
+
+  /**
+   * Removes a queue's settings, and its name from the lists and statistics.
+   * @throws RefusedError "not_deletable" if it has tasks, even finished ones, or schedules
+   */
+  async remove(name: string, options: CallOptions = {}): Promise<void> {
+    requireString("name", name);
+    await this.#request("removeQueue", { name }, options);
   }
 
   async #call(

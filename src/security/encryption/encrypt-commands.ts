@@ -109,6 +109,7 @@ function encryptCommand(kind: Command["kind"], keyring: Keyring): Command["kind"
     case "cancel":
     case "promote":
     case "configureQueue":
+    case "configureLimit":
     case "drop":
     case "expire":
     case "overdue":

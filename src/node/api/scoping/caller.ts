@@ -3,7 +3,7 @@
 import { createHash } from "node:crypto";
 import { HIDDEN_PAYLOAD, type QueueScope } from "../../../security/access/grants.js";
 import type { Operation } from "../../../gen/mesh/v1/operation.js";
-import type { Task } from "../../../gen/mesh/v1/task.js";
+import type { Task, TypeDefaults } from "../../../gen/mesh/v1/task.js";
 import { TaskFilter } from "../../../gen/mesh/v1/task_selection.js";
 import type { SubmitTaskRequest } from "../../../gen/mesh/v1/task_service.js";
 import type { Writer } from "../../../gen/mesh/v1/writer.js";
@@ -73,6 +73,11 @@ export class ScopedCaller {
     throw new QueueError("forbidden", message, { field });
   }
 
+  /** @throws QueueError "forbidden" */
+  requireLimit(name: string, field: string): void {
+    requireLimitIn(this.#scope.queues, name, field);
+  }
+
   /**
    * Names the queue of a task that has none, so that the type's defaults cannot move it out of the scope. The leader
    * checks the queue of its alert.
@@ -80,6 +85,7 @@ export class ScopedCaller {
    */
   inOwnQueue(task: SubmitTaskRequest, field?: string): SubmitTaskRequest {
     this.requireQueue(task.queue, field);
+    requireUsesIn(this.#scope.queues, task);
     const { queues } = this;
     if (queues === undefined) return task;
     const onDead = task.onDead && { ...task.onDead, within: [...queues] };
@@ -204,6 +210,25 @@ export class ScopedCaller {
       payloadHidden: true,
     };
   }
+}
+
+/**
+ * A scope lists named limits like queues. Otherwise any token could use up or block another application's limit.
+ * @throws QueueError "forbidden"
+ */
+function requireLimitIn(scope: QueueScope, name: string, field: string): void {
+  if (scope === "all" || scope.has(name)) return;
+  const message = `permission denied for limit "${name}": list it in the token's scope, next to ${[...scope].join(", ")}`;
+  throw new QueueError("forbidden", message, { field });
+}
+
+/** Checks the limits that a task or its alert uses. @throws QueueError "forbidden" */
+export function requireUsesIn(
+  scope: QueueScope,
+  task: Pick<TypeDefaults, "uses" | "onDead">,
+): void {
+  for (const { name } of task.uses?.items ?? []) requireLimitIn(scope, name, `uses.${name}`);
+  for (const { name } of task.onDead?.uses?.items ?? []) requireLimitIn(scope, name, "onDead");
 }
 
 function includesQueue(scope: QueueScope, queue: string): boolean {

@@ -1,4 +1,6 @@
 // Scoping rules for mesh.v1.QueueService, ScheduleService and ClusterService.
+import type { PauseKeyRequest } from "../../../gen/mesh/v1/limit.js";
+import type { Queue } from "../../../gen/mesh/v1/queue_service.js";
 import type { ScheduleState } from "../../../gen/mesh/v1/schedule.js";
 import { QueueError } from "../../../contract/errors.js";
 import { combinedSeries } from "../../../queue/statistics/combined-series.js";
@@ -17,10 +19,32 @@ export const MESH_RULES = {
     const responses = await Promise.all(
       pageNames.map((name) => callOperation("getQueue", { name })),
     );
+    // A scope also lists named limits, which are not queues.
+    const { limits } = await callOperation("listLimits", {});
+    const isQueue = ({ controls, counts }: Queue): boolean =>
+      !limits.some(({ name }) => name === controls?.name) ||
+      Object.values(counts ?? {}).some((count) => Number(count) > 0);
     return {
-      queues: responses.flatMap(({ queue }) => queue ?? []),
+      queues: responses.flatMap(({ queue }) => queue ?? []).filter(isQueue),
       nextAfter: names.length > pageNames.length ? (pageNames.at(-1) ?? "") : "",
     };
+  },
+  listKeys: (request, caller, callOperation) => callOperation("listKeys", inScope(request, caller)),
+  getKey: (request, caller, callOperation) => callOperation("getKey", caller.restrict(request)),
+  limitKey: async (request, caller, callOperation) => {
+    const message = "a limit for all queues needs a token for all queues: name a queue";
+    if (request.queue === "" && caller.queues !== undefined)
+      throw new QueueError("forbidden", message, { field: "queue" });
+    return callOperation("limitKey", inScope(request, caller));
+  },
+  pauseKey: (request, caller, callOperation) => callOperation("pauseKey", inScope(request, caller)),
+  resumeKey: (request, caller, callOperation) =>
+    callOperation("resumeKey", inScope(request, caller)),
+  removeKey: (request, caller, callOperation) =>
+    callOperation("removeKey", inScope(request, caller)),
+  listLimits: async (request, caller, callOperation) => {
+    const { limits } = await callOperation("listLimits", request);
+    return { limits: limits.filter(({ name }) => caller.canAccess(name)) };
   },
   // The leader rejects each transaction separately, because one call carries those of many callers.
   transact: (request, caller, callOperation) => callOperation("transact", caller.restrict(request)),
@@ -125,6 +149,15 @@ export const MESH_RULES = {
     };
   },
 } satisfies Partial<ScopeRules>;
+
+/** Restricts a call about a key to its queue, or else to those of the caller. @throws QueueError "forbidden" */
+function inScope<T extends Pick<PauseKeyRequest, "queue" | "within">>(
+  request: T,
+  caller: ScopedCaller,
+): T {
+  if (request.queue !== "") caller.requireQueue(request.queue);
+  return caller.restrict(request);
+}
 
 /** A worker that names no queue serves all. */
 function visibleWorkers<T extends { queues: string[] }>(workers: T[], caller: ScopedCaller): T[] {

@@ -38,6 +38,7 @@ import type { ServiceBinding } from "../../../rpc/transport/caller-identity.js";
 import { MAX_ATTACH_MESSAGE_BYTES } from "../../../rpc/transport/fixed-limits.js";
 import type { TransportLogger } from "../../../rpc/transport/status.js";
 import type { QueueScope } from "../../../security/access/grants.js";
+import { requireUsesIn } from "../scoping/caller.js";
 import { callerScopeOf, onCallerScopeChange } from "../server/caller-scope.js";
 import { limitRequestSize } from "../server/strict-decoding.js";
 import { BidiStream, type StreamListener } from "../server/bidi-stream.js";
@@ -121,6 +122,7 @@ function serveWorker(
     const scope = callerScopeOf(call.metadata)?.queues ?? "all";
     const queues = queuesFor(hello.queues, scope);
     const within = scope === "all" ? [] : queues;
+    for (const defaults of hello.defaults?.items ?? []) requireUsesIn(scope, defaults);
     const items = hello.defaults?.items.map((defaults) => ({ ...defaults, within }));
     return { ...hello, queues, defaults: items && { items } };
   };

@@ -13,6 +13,8 @@ import type { Writer } from "../../../gen/mesh/v1/writer.js";
 import { attemptFinishedError, expiredError, QueueError } from "../../../contract/errors.js";
 import { approximateTaskBytes, ITEM_CREDIT_BYTES } from "../../../contract/input/request-limits.js";
 import { WRITER_FIELD } from "../../../contract/worker-protocol.js";
+import { checkUses } from "../../controls/limit-controls.js";
+import type { QueueTable } from "../../state/queue-table.js";
 import { isRedisFailure } from "../../redis/errors.js";
 import {
   withFamilyRules,
@@ -69,6 +71,7 @@ export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesP
   readonly flowControl: Pick<FlowController, "enqueue" | "sliceBytes">;
   readonly proposer: Pick<EntryProposer, "submit" | "isClosed" | "lastExpiry" | "lastIndex">;
   readonly verdicts: Pick<Verdicts, "of">;
+  readonly queues: Pick<QueueTable, "limits">;
   readonly defaults: SubmissionDefaults;
   readonly types: Pick<KnownTypes, "waitForWorkers" | "accepts" | "rejectionMessage">;
   readonly declarations: Pick<TypeDeclarations, "withDefaults">;
@@ -396,7 +399,8 @@ export class Submissions {
   }
 
   #requireKnown(request: SubmitTaskRequest, task: TaskDefinition, field: string): void {
-    const { types } = this.#parts;
+    const { types, queues } = this.#parts;
+    if (task.uses !== undefined) checkUses(queues.limits, task.uses);
     if (request.acceptsUnknownType === true || types.accepts(task.type, task.queue, task.requires))
       return;
     throw new QueueError("unknown_type", types.rejectionMessage(task.type), { field });

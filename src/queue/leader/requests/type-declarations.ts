@@ -108,6 +108,7 @@ export class TypeDeclarations {
         request.uniqueKey || (request.parent === "" && !isDebounced ? defaults.uniqueKey : ""),
       keyScope: request.keyScope ?? defaults.keyScope,
       concurrencyKey: request.concurrencyKey ?? defaults.concurrencyKey,
+      uses: request.uses ?? defaults.uses,
       retention: request.retention ?? defaults.retention,
       metadata: Object.keys(request.metadata).length > 0 ? request.metadata : defaults.metadata,
       // A worker with a scoped token may not submit into other queues by declaring an alert.

@@ -196,6 +196,7 @@ function assignmentOf(task: PendingTask): Assignment {
     runAtMs: task.runAtMs,
     deadlineAtMs: task.deadlineAtMs,
     concurrencyKey: task.concurrencyKey,
+    uses: task.uses,
     debounceKey: task.debounceKey,
     behindSlots: undefined,
     drained: undefined,

@@ -92,15 +92,13 @@ export class PrefetchCredit {
   }
 
   /** Whether the task may be prefetched at all. */
-  allows(
-    { id, queue, losses, lapses, deadlineAtMs, boundTo }: PendingTask,
-    nowMs: number,
-  ): boolean {
+  allows(task: PendingTask, nowMs: number): boolean {
+    const { id, losses, lapses, deadlineAtMs, boundTo } = task;
     if (losses + lapses > 0 || this.#ineligibleTasks.has(id)) return false;
     // It must not start once its parent has failed.
     if (boundTo !== undefined) return false;
     if (deadlineAtMs > 0 && deadlineAtMs < nowMs + DEADLINE_MARGIN_MS) return false;
-    return this.#parts.gates.allowsPrefetch(queue);
+    return this.#parts.gates.allowsPrefetch(task);
   }
 
   recordCompletion(worker: Candidate, nowMs: number): void {

@@ -314,6 +314,9 @@ export class SpeculativeState {
       const wasOrdered = gates.isOrdered(kind.value.name);
       gates.configure(kind.value, atMs);
       pending.controlsChanged(kind.value.name, wasOrdered);
+    } else if (kind?.$case === "configureLimit") {
+      gates.configureLimit(kind.value, atMs);
+      if (kind.value.key !== "") pending.keyChanged(kind.value.key);
     }
     return operate;
   }
@@ -366,12 +369,11 @@ export class SpeculativeState {
     return true;
   }
 
-  /** Frees the task's slot on its node, in its queue and for its key. */
+  /** Frees the task's slot on its node, in its queue, for its key and in its named limits. */
   #freeSlot({ nodeId, assignment }: RunningTask): void {
     this.#parts.workers.release(nodeId, assignment);
-    if (this.#parts.gates.recordEnd(assignment)) {
-      this.#parts.pending.unblock(assignment.queue, keyOf(assignment));
-    }
+    const queue = this.#parts.gates.recordEnd(assignment);
+    if (queue !== undefined) this.#parts.pending.unblock(queue, keyOf(assignment));
   }
 }
 

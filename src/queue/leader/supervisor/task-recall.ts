@@ -1,4 +1,4 @@
-// Delays the response to a pause, limit or cancel until no affected task can start.
+// Delays the response to a pause, block, limit or cancel until no affected task can start.
 //
 // A worker starts tasks only under a short permit, which comes with each lease. The permit excludes fences
 // up to `index`, except for the tasks that it lists as kept. A recall raises the index. It is complete when
@@ -14,6 +14,7 @@ import {
   type QueueChange,
   type RunningTask,
 } from "../../../contract/worker-protocol.js";
+import type { Assignment } from "../../../gen/mesh/v1/command.js";
 import type { LeaseGrant, PermitRequest } from "../../../gen/mesh/v1/worker_service.js";
 import type { QueueGates } from "../../controls/queue-gates.js";
 import type { AssignmentTable } from "../../state/assignment-table.js";
@@ -25,7 +26,7 @@ const PERMIT_EXPIRY_MS = PERMIT_MS * (1 + LEASE_MARGIN);
 export interface TaskRecallParts {
   readonly table: Pick<AssignmentTable, "tasks" | "ofNode">;
   /** The committed state of the queues. */
-  readonly queues: Pick<QueueTable, "isPaused">;
+  readonly queues: Pick<QueueTable, "isPaused" | "isStopped">;
   readonly gates: Pick<QueueGates, "isUnrestricted">;
   readonly workers: Pick<WorkerDirectory, "get">;
   readonly appliedIndex: () => number;
@@ -34,6 +35,8 @@ export interface TaskRecallParts {
   /** How long an earlier leader may still grant permits. */
   readonly handoverMs: number;
   readonly monotonicMs: () => number;
+  /** Log time. */
+  readonly now: () => number;
 }
 
 interface Recall {
@@ -101,14 +104,13 @@ export class TaskRecall {
     permitMs: number | undefined,
     recalledIndex: number,
   ): Pick<LeaseGrant, "recallIndex" | "permit"> {
-    const { table, queues } = this.#parts;
+    const { table, queues, now } = this.#parts;
     const recallIndex = this.#recallIndex;
     if (permitMs === undefined) return { recallIndex };
     const keptTaskIds: string[] = [];
     for (const running of recalledIndex < recallIndex ? table.ofNode(workerId) : []) {
       if (running.fence > recallIndex || isPrefetched(running)) continue;
-      const { taskId, queue, type } = running.assignment;
-      if (!queues.isPaused(queue, type)) keptTaskIds.push(taskId);
+      if (!queues.isStopped(running.assignment, now())) keptTaskIds.push(running.assignment.taskId);
     }
     return { recallIndex, permit: { permitMs, keptTaskIds } };
   }
@@ -118,16 +120,20 @@ export class TaskRecall {
    * @throws QueueError "outcome_unknown"
    */
   async recallQueue(queue: string): Promise<void> {
-    const { table, queues, gates } = this.#parts;
+    const { queues, gates } = this.#parts;
     if (!queues.isPaused(queue) && gates.isUnrestricted(queue)) return;
+    await this.recallMatching((task) => task.queue === queue);
+  }
+
+  /** Like `recallQueue`, for a change to the limits of any tasks. */
+  async recallMatching(isChanged: (task: Assignment) => boolean): Promise<void> {
+    const { table, queues, now } = this.#parts;
     // A new limit does not affect the tasks that already have a slot.
     const affects = (running: RunningTask): boolean =>
-      queues.isPaused(queue, running.assignment.type)
+      queues.isStopped(running.assignment, now())
         ? this.#needsPermit(running)
         : isPrefetched(running);
-    const tasks = [...table.tasks()].filter(
-      (one) => one.assignment.queue === queue && affects(one),
-    );
+    const tasks = [...table.tasks()].filter((one) => isChanged(one.assignment) && affects(one));
     if (tasks.length > 0) await this.#wait(this.#begin(tasks));
   }
 

@@ -40,6 +40,7 @@ const SKIPPED_KINDS = [
   "releaseHolds",
   "drainNode",
   "configureQueue",
+  "configureLimit",
   "recordWorkers",
   "declareTypes",
   "changeTokens",

@@ -75,6 +75,7 @@ export function pendingTask(state: RunState): StoredPendingTask {
     timeoutMs: definition.timeoutMs,
     requires: definition.requires,
     concurrencyKey: definition.concurrencyKey,
+    uses: definition.uses,
     debounceKey: definition.debounce?.key,
     losses: state.losses,
     lapses: state.lapses,

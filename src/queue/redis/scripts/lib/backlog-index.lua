@@ -4,15 +4,15 @@
 --   KEY_ORDER  tasks that block their key:  <queue> \0 <key> \0 <place>
 --              and, if they share the turn of their parent: <queue> \0 <key> \1 <parent ID> \0 <place>
 -- A line groups the tasks that have the same lane ("<priority>:<queue>"), type and labels. Its name is these
--- parts joined by \1; none of them contains a control character. <key> is the concurrency key. <place> orders
--- tasks by submission: the sequence number, prefixed with its length, followed by the task ID. A listed task
--- has LISTED_MARK and its own digits instead.
+-- parts joined by \1, followed by \2 and the name of each limit that they use. No part contains a control
+-- character. <key> is the concurrency key. <place> orders tasks by submission: the sequence number, prefixed with
+-- its length, followed by the task ID. A listed task has LISTED_MARK and its own digits instead.
 --- @uses options.lua: awaits_children, family_of, is_dead_head
 --- @uses state.lua: FINISHED_INDEX, queue_of
 --- @defines LISTED_MARK, backlog_member, blocks_key, order_members, order_prefix, place_of, varint_at
 
-local TYPE_TAG, LABEL_TAG, KEY_TAG = 18, 74, 362 -- protobuf tags of TaskDefinition
-local ENCODED_KEY_TAG = "\234\2"
+local TYPE_TAG, LABEL_TAG, KEY_TAG, USES_TAG = 18, 74, 362, 402 -- protobuf tags of TaskDefinition
+local ENCODED_KEY_TAG, ENCODED_USES_TAG = "\234\2", "\146\3"
 
 -- Whether later tasks of an ordered key must wait for this one. A transition that makes it false
 -- must call release_key.
@@ -41,8 +41,10 @@ end
 -- only that exists in the data of every release. Its fields are varints or length-delimited, in number order.
 local function line_and_key(state)
   local bytes, byte = state[DEFINITION], string.byte
-  local last_tag = string.find(bytes, ENCODED_KEY_TAG, 1, true) and KEY_TAG or LABEL_TAG
-  local line, at, size = state[LANE], 1, #bytes
+  local last_tag = string.find(bytes, ENCODED_USES_TAG, 1, true) and USES_TAG
+    or string.find(bytes, ENCODED_KEY_TAG, 1, true) and KEY_TAG
+    or LABEL_TAG
+  local line, key, at, size = state[LANE], "", 1, #bytes
   while at < size do
     local tag, value, third = byte(bytes, at, at + 2)
     if tag < 128 then
@@ -57,14 +59,24 @@ local function line_and_key(state)
         part = byte(bytes, at)
         value, scale, at = value + (part - 1) * scale, scale * 128, at + 1
       end
-      if tag == KEY_TAG then return line, string.sub(bytes, at, at + value - 1) end
-      if tag == TYPE_TAG or tag == LABEL_TAG then line = line .. "\1" .. string.sub(bytes, at, at + value - 1) end
+      if tag == TYPE_TAG or tag == LABEL_TAG then
+        line = line .. "\1" .. string.sub(bytes, at, at + value - 1)
+      elseif tag == KEY_TAG then
+        key = string.sub(bytes, at, at + value - 1)
+      elseif tag == USES_TAG then
+        -- Each LimitUse starts with its name. Both are shorter than 128 bytes, so a length takes one byte.
+        local use = at
+        while use < at + value do
+          line = line .. "\2" .. string.sub(bytes, use + 4, use + 3 + byte(bytes, use + 3))
+          use = use + 2 + byte(bytes, use + 1)
+        end
+      end
       at = at + value
     elseif value >= 128 then
       at = string.find(bytes, "[^\128-\255]", at) + 1
     end
   end
-  return line, ""
+  return line, key
 end
 
 -- `digits` defaults to the task's current position.
