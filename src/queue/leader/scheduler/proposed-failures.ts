@@ -16,6 +16,10 @@ export function failuresOf(commands: readonly Command[], found: Failure[] = []):
     } else if (kind?.$case === "release") {
       for (const { taskId, suspension } of kind.value.releases)
         if (suspension?.rolledBack === true) found.push({ id: taskId, mayDie: true });
+    } else if (kind?.$case === "transact") {
+      for (const { ending } of kind.value.transactions)
+        if (ending?.$case === "finish" && ending.value.outcome?.$case === "dead")
+          found.push({ id: ending.value.taskId, mayDie: true });
     } else if (kind?.$case === "overdue" || kind?.$case === "cancel") {
       for (const id of kind.value.taskIds) found.push({ id, mayDie: kind.$case === "overdue" });
     } else if (kind?.$case === "operate" && kind.value.command !== undefined) {
