@@ -97,6 +97,7 @@ export class Mesh {
 
   readonly #storage = {
     snapshot: () => this.snapshot?.meta,
+    lastIndex: () => logIndex(this.log.length),
     term: (index: number) => this.log[index - 1]?.term,
     snapshotChunk: (meta: SnapshotMeta, offset: number, length: number) =>
       meta === this.snapshot?.meta
