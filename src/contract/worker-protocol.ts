@@ -140,7 +140,7 @@ export function isIsolated(task: Losses): boolean {
 }
 
 /** The number of slots that the assignments use. The tasks of a batch share one. */
-export function slotCountOf(assignments: readonly Assignment[]): number {
+export function slotCountOf(assignments: readonly Pick<Assignment, "taskId" | "batch">[]): number {
   if (assignments.every(({ batch }) => batch === undefined)) return assignments.length;
   return new Set(assignments.map(({ batch, taskId }) => batch?.id ?? taskId)).size;
 }

@@ -4,5 +4,6 @@ export {
   fakeContext,
   type FakeContext,
   type FakeContextOptions,
+  runBatch,
   runHandler,
 } from "../worker/fake-context.js";

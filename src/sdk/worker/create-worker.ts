@@ -9,6 +9,7 @@ import {
   laneKey,
   lanesOf,
   resolveOptions,
+  withBatchTypes,
   type WorkerOptions,
 } from "./worker-options.js";
 import { LaneWorker } from "./lane-worker.js";
@@ -60,8 +61,13 @@ export function createWorker<Types extends TaskTypes = TaskTypes>(
 ): Worker {
   const handlers = wrapHandlers(options.handlers, options.tasks);
   const resolved = resolveOptions(options);
+  const batchTypes = [...handlers.values()].flatMap((one) =>
+    typeof one === "function" ? [] : one.batchType,
+  );
   const lanesFor = (concurrency: Concurrency | undefined): readonly Lane[] =>
-    lanesOf(concurrency, [...handlers.keys()], resolved.queues);
+    lanesOf(concurrency, [...handlers.keys()], resolved.queues).map((lane) =>
+      withBatchTypes(lane, batchTypes),
+    );
   const thread = new ConnectionThread();
   const workers = lanesFor(options.concurrency).map(
     (lane) => new LaneWorker(resolved, handlers, lane, thread),

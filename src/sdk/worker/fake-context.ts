@@ -22,6 +22,7 @@ import { type Declarable, DECLARE } from "../../worker/attempts/workflow/declara
 import { read, related } from "../../worker/attempts/workflow/requests.js";
 import { currentScope } from "../../worker/attempts/workflow/scope.js";
 import { progressOf } from "../../worker/attempts/progress.js";
+import { type BatchHandler, callBatch, isError } from "./batch-handler.js";
 import type { Handler } from "./handlers.js";
 import { MemoryTask } from "./memory-task.js";
 import { StrictRuns } from "./strict-runs.js";
@@ -208,9 +209,39 @@ export async function runHandler<Data, Returned>(
 ): Promise<AsJson<Returned>> {
   const task = { ...FAKE_TASK, attempt: context.attempt, createdAt: new Date() };
   const run = (): unknown => handler({ ...task, data: jsonRoundTrip(data) as Data }, context);
-  const result = resultOf(await (runsByContext.get(context)?.attempt(run) ?? run()));
-  if (result.kind === "result") return JSON.parse(result.json) as AsJson<Returned>;
-  throw new TypeError(result.failure.error?.message);
+  const result = storedResultOf(await (runsByContext.get(context)?.attempt(run) ?? run()));
+  if (result instanceof Error) throw result;
+  return result as AsJson<Returned>;
+}
+
+/**
+ * Calls a batch handler once, with a task for each item of `data`, and returns each task's result or error.
+ *
+ * @param contexts by position, they record what each task reports, and can abort it
+ * @throws whatever fails the whole batch; an error named TaskSnoozed, with `snoozeMs`, if the handler snoozes
+ */
+export async function runBatch<Data, Returned>(
+  handler: BatchHandler<Data, Returned>,
+  data: readonly Data[],
+  contexts: readonly HandlerContext[] = [],
+): Promise<(AsJson<Returned> | Error)[]> {
+  const members = data.map((item, index) => {
+    const context = contexts[index] ?? fakeContext();
+    const own = { id: `test-${index + 1}`, attempt: context.attempt, createdAt: new Date() };
+    return { task: { ...FAKE_TASK, ...own, data: jsonRoundTrip(item) }, context };
+  });
+  const outcomes = await callBatch(handler as BatchHandler, members);
+  return Array.from(outcomes, (one) =>
+    isError(one) ? one : (storedResultOf(one) as AsJson<Returned>),
+  );
+}
+
+/** The result as a client would read it, or the error for one that the mesh would reject. */
+function storedResultOf(returned: unknown): unknown {
+  const result = resultOf(returned);
+  return result.kind === "result"
+    ? JSON.parse(result.json)
+    : new TypeError(result.failure.error?.message);
 }
 
 function jsonRoundTrip(value: unknown): unknown {

@@ -1,19 +1,26 @@
 // Starts the application's handlers in its own thread, as slots become free.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { HighChurnMap } from "../../platform/collections/high-churn-map.js";
-import type { TaskHandler, WorkerMiddleware } from "../../worker/attempts/handler.js";
+import type { WorkerMiddleware } from "../../worker/attempts/handler.js";
 import { Waiters } from "../../worker/attempts/executor/waiters.js";
-import { AttemptRunner } from "../../worker/host/attempt-runner.js";
+import { AttemptRunner, type Execute } from "../../worker/host/attempt-runner.js";
 import { BatchSender } from "../../worker/protocol/batch-sender.js";
 import type { Assign, AttemptCommand, AttemptNumber } from "../../worker/protocol/messages.js";
 import type { SharedCell } from "../../worker/protocol/shared-cell.js";
+import { BatchRun } from "./batch-run.js";
+import type { WrappedBatch, WrappedHandler } from "./handlers.js";
 import type { Capacity, FromApplication } from "./messages.js";
 import { machineMs } from "../../worker/attempts/builtins.js";
 import { isLate } from "../../worker/attempts/start-deadline.js";
-import { FALLBACK_TYPE, LEASE_EXPIRED, UNSTARTED } from "../../contract/worker-protocol.js";
+import {
+  FALLBACK_TYPE,
+  LEASE_EXPIRED,
+  slotCountOf,
+  UNSTARTED,
+} from "../../contract/worker-protocol.js";
 
 export interface HandlerRunnerOptions {
-  readonly handlers: ReadonlyMap<string, TaskHandler>;
+  readonly handlers: ReadonlyMap<string, WrappedHandler>;
   readonly middleware?: readonly WorkerMiddleware[];
   readonly cell: SharedCell;
   readonly slots: number;
@@ -27,6 +34,11 @@ export class HandlerRunner {
   readonly #runner: AttemptRunner;
   /** Aborted attempts whose handlers have not returned. The mesh counts their slots as free. */
   readonly #aborted = new Set<AttemptNumber>();
+  /** The first assignments of a batch. They may start only when the rest has arrived. */
+  readonly #arriving: Assign[] = [];
+  /** For each attempt of a batch that is neither finished nor aborted, all such attempts of that batch. */
+  readonly #batchOf = new HighChurnMap<AttemptNumber, Set<AttemptNumber>>();
+  #runningBatches = 0;
   /** Pending calls of `startNext`. Each has a slot reserved. */
   #scheduledStarts = 0;
   #capacity: Capacity;
@@ -50,6 +62,7 @@ export class HandlerRunner {
       reportsTimes: true,
       onFinished: ({ number, assignment }) => {
         this.#aborted.delete(number);
+        this.#leaveBatch(number);
         // The connection thread must cancel the timeout before the next handler can block this thread.
         if (assignment.timeoutMs > 0) outbox.flush();
         if (this.#runner.running.size === 0) this.#onIdle.wake();
@@ -59,12 +72,22 @@ export class HandlerRunner {
   }
 
   handleCommand(command: AttemptCommand): void {
-    const isRejected = command.kind === "assign" && !this.#accepts(command);
-    this.#runner.handle(command);
-    if (isRejected) this.#runner.handBack(command.number, UNSTARTED);
-    if (command.kind === "cancel" && this.#runner.running.get(command.number))
+    if (command.kind === "assign") this.#receive(command);
+    else this.#runner.handle(command);
+    if (command.kind === "cancel" && this.#runner.running.get(command.number)) {
       this.#aborted.add(command.number);
+      this.#leaveBatch(command.number);
+    }
     this.resume();
+  }
+
+  #receive(assign: Assign): void {
+    if (this.#arriving.push(assign) < (assign.assignment.batch?.size ?? 1)) return;
+    const isAccepted = this.#accepts(assign);
+    for (const arrived of this.#arriving.splice(0)) {
+      this.#runner.handle(arrived);
+      if (!isAccepted) this.#runner.handBack(arrived.number, UNSTARTED);
+    }
   }
 
   /** Takes effect immediately. After a pause or a reduction, waiting tasks return to their queues. */
@@ -80,11 +103,13 @@ export class HandlerRunner {
   #accepts({ assignment }: Assign): boolean {
     if (this.#capacity.isPaused) return false;
     if (!this.#hasShrunk || assignment.startByMs !== undefined) return true;
-    return this.#runner.waiting.size < this.#freeSlots;
+    const waiting = Array.from(this.#runner.waiting, ([, assign]) => assign.assignment);
+    return slotCountOf(waiting) < this.#freeSlots;
   }
 
   get #freeSlots(): number {
-    return this.#capacity.slots - this.#runner.running.size + this.#aborted.size;
+    const single = this.#runner.running.size - this.#aborted.size - this.#batchOf.size;
+    return this.#capacity.slots - single - this.#runningBatches;
   }
 
   /** Schedules a start for each free slot. */
@@ -125,8 +150,37 @@ export class HandlerRunner {
     const handler = handlers.get(type) ?? handlers.get(FALLBACK_TYPE);
     // Earlier handlers in this turn may have blocked the thread for longer than the lease.
     if (handler !== undefined && machineMs() < cell.leaseUntilMs)
-      return this.#runner.start(assign, (run) => run({ handler, middleware }));
+      return typeof handler === "function"
+        ? this.#runner.start(assign, (run) => run({ handler, middleware }))
+        : this.#startBatch(assign, handler);
     this.#runner.handBack(assign.number, startByMs === undefined ? LEASE_EXPIRED : UNSTARTED);
     return false;
+  }
+
+  /** Starts the first waiting attempt, and those of its batch, which follow it. */
+  #startBatch(first: Assign, { handler, withSchemas }: WrappedBatch): boolean {
+    const { middleware } = this.#options;
+    const { batch } = first.assignment;
+    const batchRun = new BatchRun(handler);
+    const started = new Set<AttemptNumber>();
+    const execute: Execute = (run, stopOrder) =>
+      batchRun.include(stopOrder, (inner) => run({ handler: withSchemas(inner), middleware }));
+    for (const [number, assign] of this.#runner.waiting) {
+      if (assign.assignment.batch?.id !== batch?.id) break;
+      if (this.#runner.start(assign, execute)) this.#batchOf.set(number, started.add(number));
+      // A mesh that is not fully upgraded forms no batches.
+      if (batch === undefined) break;
+    }
+    if (started.size > 0) this.#runningBatches += 1;
+    batchRun.seal();
+    return started.size > 0;
+  }
+
+  #leaveBatch(number: AttemptNumber): void {
+    const batch = this.#batchOf.get(number);
+    if (batch === undefined) return;
+    this.#batchOf.delete(number);
+    batch.delete(number);
+    if (batch.size === 0) this.#runningBatches -= 1;
   }
 }

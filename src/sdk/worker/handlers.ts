@@ -28,6 +28,8 @@ import {
   workflow,
   workflowOptionsOf,
 } from "../../worker/attempts/workflow/declaration.js";
+import type { BatchType } from "../../gen/mesh/v1/batch.js";
+import { type Batched, type BatchHandler, batchTypeOf } from "./batch-handler.js";
 
 /** The task as its handler sees it. */
 export interface TaskOf<Data> extends HandledTask {
@@ -116,11 +118,13 @@ export type Handler<Data = unknown, Returned = unknown, Context = HandlerContext
 
 /** A handler for each task type that this process runs. */
 export type HandlersOf<Types extends TaskTypes> = {
-  readonly [Name in keyof Types]?: Handler<
-    HandledDataOf<Types[Name]>,
-    ReturnedOf<Types[Name]>,
-    string extends keyof Types ? HandlerContext : ContextOf<Types>
-  >;
+  readonly [Name in keyof Types]?:
+    | Handler<
+        HandledDataOf<Types[Name]>,
+        ReturnedOf<Types[Name]>,
+        string extends keyof Types ? HandlerContext : ContextOf<Types>
+      >
+    | Batched<HandledDataOf<Types[Name]>, ReturnedOf<Types[Name]>>;
 };
 
 /** The handler for every type that has none of its own. */
@@ -132,35 +136,49 @@ export interface FallbackHandler<Types extends TaskTypes> {
   >;
 }
 
+export interface WrappedBatch {
+  readonly batchType: BatchType;
+  readonly handler: BatchHandler;
+  /** Adds the type's schemas to the handler of a single task. */
+  readonly withSchemas: (handler: TaskHandler) => TaskHandler;
+}
+
+export type WrappedHandler = TaskHandler | WrappedBatch;
+
 /** Wraps the handlers to validate data and results against the schemas of their types. */
 export function wrapHandlers<Types extends TaskTypes>(
   handlers: HandlersOf<Types>,
   tasks: Types | undefined,
-): ReadonlyMap<string, TaskHandler> {
+): ReadonlyMap<string, WrappedHandler> {
   if (!isObject(handlers))
     throw new TypeError("handlers must be an object with a function for each type");
-  const checked = new Map<string, TaskHandler>();
-  for (const [type, handler] of Object.entries(handlers)) {
-    if (typeof handler !== "function") {
-      throw new TypeError(`handlers.${type} must be a function`);
-    }
-    if (type === FALLBACK_TYPE) {
-      checked.set(
-        type,
-        declareLike(handler, withChildDefinitions(withSchemasOfTask(handler, tasks), tasks)),
-      );
-      continue;
-    }
-    if (tasks !== undefined && !Object.hasOwn(tasks, type)) {
+  const checked = new Map<string, WrappedHandler>();
+  for (const [type, handler] of Object.entries(handlers) as [string, Handler | Batched][]) {
+    checked.set(type, wrapHandler(type, handler, tasks));
+    if (type !== FALLBACK_TYPE && tasks !== undefined && !Object.hasOwn(tasks, type))
       throw new TypeError(`handlers.${type} is not defined in tasks`);
-    }
-    checked.set(
-      type,
-      declareLike(handler, withChildDefinitions(withSchemas(handler, tasks?.[type]), tasks)),
-    );
   }
   if (checked.size === 0) throw new TypeError("handlers must have at least one type");
   return checked;
+}
+
+function wrapHandler(
+  type: string,
+  handler: Handler | Batched,
+  tasks: TaskTypes | undefined,
+): WrappedHandler {
+  if (typeof handler !== "function") {
+    return {
+      batchType: batchTypeOf(type, handler),
+      handler: handler.handler,
+      withSchemas: (inner) => withSchemas(inner, tasks?.[type]),
+    };
+  }
+  const validating =
+    type === FALLBACK_TYPE
+      ? withSchemasOfTask(handler, tasks)
+      : withSchemas(handler, tasks?.[type]);
+  return declareLike(handler, withChildDefinitions(validating, tasks));
 }
 
 function declareLike(handler: TaskHandler, wrapper: TaskHandler): TaskHandler {

@@ -1,10 +1,18 @@
 // The `taskmesh/worker` entry point.
 
+export type {
+  BatchContext,
+  Batched,
+  BatchHandler,
+  BatchOptions,
+  BatchTask,
+} from "./batch-handler.js";
 export { createWorker, type Worker } from "./create-worker.js";
 export {
   fakeContext,
   type FakeContext,
   type FakeContextOptions,
+  runBatch,
   runHandler,
   type SubmittedChild,
 } from "./fake-context.js";

@@ -2,12 +2,12 @@
 // to the mesh, and does so again if that fails.
 import { MessageChannel } from "node:worker_threads";
 import { applicationTracing, flushSpans } from "../../platform/tracing/application-tracing.js";
-import type { TaskHandler } from "../../worker/attempts/handler.js";
 import { requireWorkerRuntime } from "../../worker/attempts/runtime.js";
 import { SharedCell } from "../../worker/protocol/shared-cell.js";
 import type { ConnectionThread } from "./connection-thread.js";
 import { knownMembers, rememberMembers } from "../client/known-members.js";
 import { HandlerRunner } from "./handler-runner.js";
+import type { WrappedHandler } from "./handlers.js";
 import { laneKey, type ResolvedOptions } from "./worker-options.js";
 import type {
   Capacity,
@@ -34,7 +34,7 @@ interface MeshLink {
 
 export class LaneWorker {
   readonly #options: ResolvedOptions;
-  readonly #handlers: ReadonlyMap<string, TaskHandler>;
+  readonly #handlers: ReadonlyMap<string, WrappedHandler>;
   readonly #thread: ConnectionThread;
   readonly key: string;
   #lane: Lane & Capacity;
@@ -48,7 +48,7 @@ export class LaneWorker {
 
   constructor(
     options: ResolvedOptions,
-    handlers: ReadonlyMap<string, TaskHandler>,
+    handlers: ReadonlyMap<string, WrappedHandler>,
     lane: Lane,
     thread: ConnectionThread,
   ) {

@@ -1,5 +1,6 @@
 // Messages and settings shared by the application thread and the connection thread.
 import type { MessagePort } from "node:worker_threads";
+import type { BatchType } from "../../gen/mesh/v1/batch.js";
 import type { TypeDefaults } from "../../gen/mesh/v1/task.js";
 import type { AttemptCommand, AttemptEvent, Ping, Pong } from "../../worker/protocol/messages.js";
 import type { MeshLocation } from "../client/mesh-location.js";
@@ -46,6 +47,8 @@ export interface Lane {
   readonly slots: number;
   /** Set if the lane has the fallback handler. It lists the types of the other lanes. */
   readonly fallbackExcept?: readonly string[] | undefined;
+  /** Undefined if none of its types runs in batches. */
+  readonly batchTypes?: readonly BatchType[] | undefined;
 }
 
 /** The settings that all lanes of a worker share. */

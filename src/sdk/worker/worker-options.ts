@@ -3,8 +3,9 @@ import { isWorkerName, WORKER_NAME_RULE } from "../../contract/input/identifiers
 import { LEASE_LIMITS } from "../../contract/input/request-limits.js";
 import type { TaskTypes } from "../../contract/task-types/index.js";
 import { rejectUnknownOptions } from "../../contract/input/nearest.js";
-import { FALLBACK_TYPE, MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
+import { BATCH_LIMITS, FALLBACK_TYPE, MAX_WORKER_SLOTS } from "../../contract/worker-protocol.js";
 import { defaultsOf } from "../../contract/input/type-defaults.js";
+import type { BatchType } from "../../gen/mesh/v1/batch.js";
 import type { TypeDefaults } from "../../gen/mesh/v1/task.js";
 import { submissionOf } from "../../rpc/calls/submission.js";
 import { RefusedError } from "../../rpc/calls/client-errors.js";
@@ -27,7 +28,7 @@ export type WorkerOptions<Types extends TaskTypes = TaskTypes> = ConnectionOptio
   readonly tasks?: Types | undefined;
   /** Functions that wrap each run of a handler, outermost first. */
   readonly middleware?: readonly WorkerMiddleware[] | undefined;
-  /** Maximum number of concurrent tasks: in total, by type or by queue. Default: 10. */
+  /** Maximum number of concurrent tasks or batches: in total, by type or by queue. Default: 10. */
   readonly concurrency?: Concurrency | undefined;
   /** Display name in `GET /workers` and task history. Default: "worker". */
   readonly name?: string | undefined;
@@ -215,6 +216,18 @@ export function lanesOf(
       ? { ...lane, fallbackExcept: types.filter((type) => !lane.types.includes(type)) }
       : lane,
   );
+}
+
+/** @throws TypeError if the lane could hold too many tasks */
+export function withBatchTypes(lane: Lane, declared: readonly BatchType[]): Lane {
+  const batchTypes = declared.filter(({ type }) => lane.types.includes(type));
+  for (const { type, size } of batchTypes) {
+    requireOption(
+      size * lane.slots <= BATCH_LIMITS.tasks,
+      `handlers.${type}.batch.size times its concurrency must be at most ${BATCH_LIMITS.tasks}: lower one, or set concurrency.types.${type}`,
+    );
+  }
+  return batchTypes.length === 0 ? lane : { ...lane, batchTypes };
 }
 
 /** Identifies a lane, whatever its number of slots. */

@@ -378,6 +378,7 @@ export class WorkerAgent {
       tracestate: definition.tracestate,
       after: definition.after,
       startByMs,
+      batch: assignment.batch,
       hasOrderedKey: this.#options.hasOrderedKey?.(running, definition),
     });
     this.#options.onAccepted?.(running);
@@ -452,7 +453,9 @@ export class WorkerAgent {
       report.outcome = { $case: "handedBack", value: UNSTARTED };
     const isReturn = report.outcome?.$case === "handedBack" && report.outcome.value === UNSTARTED;
     if (isReturn) this.#permit.recordReturned(report);
-    const isUrgent = isReturn || this.#options.isReportAwaited?.() === true;
+    // A batch is not prefetched, so its slot waits for its reports.
+    const isBatched = this.#options.table.get(report.taskId)?.assignment.batch !== undefined;
+    const isUrgent = isReturn || isBatched || this.#options.isReportAwaited?.() === true;
     this.#outbox.add(report, !isUrgent && this.executor.hasBacklog);
   }
 

@@ -41,6 +41,8 @@ export type AttemptResult =
       readonly failure: TaskFailure;
       /** The first steps whose errors have made a workflow fail. */
       readonly failedSteps?: readonly string[];
+      /** Set if a call with this many tasks has failed as a whole, which uses no attempt. */
+      readonly batchSize?: number | undefined;
     }
   | { readonly kind: "suspended"; readonly suspension: Suspension }
   /**
@@ -356,6 +358,8 @@ function elementCountOf(view: ArrayBufferView): number {
 /** The line for the worker's log. */
 export function describeFailure(result: Extract<AttemptResult, { kind: "failure" }>): string {
   const { name = "", message = "" } = result.failure.error ?? {};
+  if (result.batchSize !== undefined)
+    return `a batch of ${result.batchSize} tasks failed, and is split: ${name}: ${message}`;
   const steps = result.failedSteps?.map((step) => JSON.stringify(step)).join(", ");
   return `an attempt failed: ${name}: ${message}${steps === undefined ? "" : ` (in step ${steps})`}`;
 }

@@ -121,6 +121,8 @@ function typeOf(type: string, value: unknown, file: string): TaskType {
   if (!Array.isArray(middleware) || middleware.some((one) => typeof one !== "function")) {
     throw invalidType("bad_option", "middleware must be an array of functions");
   }
+  if ("batch" in others)
+    throw invalidType("bad_option", "a node runs no batches: run this type with createWorker()");
   const [unknownOption] = Object.keys(others);
   if (unknownOption !== undefined) {
     throw invalidType(

@@ -43,6 +43,7 @@ export interface RunOptions extends Pick<RunHandlerOptions, "middleware" | "arou
 /** Calls `run` once, in the context that the handler needs. A rejection fails the attempt. */
 export type Execute = (
   run: (options: RunOptions) => Promise<AttemptResult>,
+  stopOrder: StopOrder,
 ) => Promise<AttemptResult>;
 
 /** Invariant: each assignment gets one report, unless it is recalled. */
@@ -144,7 +145,7 @@ export class AttemptRunner {
       result = await execute((options) => {
         const run = (): Promise<AttemptResult> => this.#run(assign, stopOrder, options);
         return isTracedByNode === true ? run() : traceAttempt(assign.assignment, stopOrder, run);
-      });
+      }, stopOrder);
     } catch (error) {
       result = { kind: "failure", failure: failureOf(error) };
     }

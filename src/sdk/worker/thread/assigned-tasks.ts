@@ -82,6 +82,7 @@ export class AssignedTasks {
         behindSlots,
         backoff: task.backoff,
         resumed: task.resumed,
+        batch: task.batch,
       };
       const running = { nodeId, fence, assignedAtMs: nowMs, assignment };
       const { data, timeoutMs, traceparent, tracestate, after } = task;

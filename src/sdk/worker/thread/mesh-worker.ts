@@ -114,6 +114,8 @@ export class MeshWorker {
   /** The availability that the last hello announced. */
   #announced: Availability | undefined;
   #stuckLoggedAtMs = Number.NEGATIVE_INFINITY;
+  /** The failure of a whole batch is reported for each of its tasks, but logged once. */
+  #loggedBatchId: number | undefined;
 
   constructor(options: MeshWorkerOptions) {
     this.#options = options;
@@ -257,7 +259,7 @@ export class MeshWorker {
   #hello(attachment: number) {
     this.#announced = this.#availability;
     const { setting } = this.#options;
-    const { name, types, labels, queues, fallbackExcept, defaults } = setting;
+    const { name, types, labels, queues, fallbackExcept, defaults, batchTypes } = setting;
     return {
       name,
       session: this.#session,
@@ -274,6 +276,7 @@ export class MeshWorker {
       prefetch: setting.prefetch ? MAX_PREFETCH : undefined,
       hasOwnSpans: setting.hasOwnSpans,
       defaults: defaults && { items: defaults.filter(({ type }) => types.includes(type)) },
+      batchTypes: batchTypes && { items: [...batchTypes] },
       held: this.#tasks.held(),
       host: hostname(),
       pid: process.pid,
@@ -400,6 +403,7 @@ export class MeshWorker {
       executor: {
         slots: this.#capacity.slots,
         hostEnforcesSlots: true,
+        batchTypes: setting.batchTypes,
         handlers: {
           get: (type) =>
             types.has(type) || types.has(FALLBACK_TYPE) ? { place: "host" } : undefined,
@@ -456,12 +460,16 @@ export class MeshWorker {
     return this.#client;
   }
 
-  #logFailure({ taskId, type, attempt }: TaskAssignment, result: FailedResult): void {
+  #logFailure({ taskId, type, attempt, batch }: TaskAssignment, result: FailedResult): void {
     const fields = { taskId, taskType: type, attempt };
     if (result.kind === "handed-back") {
       const level = result.reason === BLOCKED_LOOP_REASON ? "debug" : "warn";
       this.#log(level, `an attempt was handed back: ${result.reason}`, fields);
       return;
+    }
+    if (result.batchSize !== undefined) {
+      if (batch?.id === this.#loggedBatchId) return;
+      this.#loggedBatchId = batch?.id;
     }
     const { stack = "" } = result.failure.error ?? {};
     this.#log("warn", describeFailure(result), { ...fields, stack });

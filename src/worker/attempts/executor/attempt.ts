@@ -1,6 +1,7 @@
 // One attempt of a task. It starts once and settles once, whatever the handler does.
 import type { HandlerFields } from "../../../contract/resources/submission.js";
 import { KEY_HOLD_MS, REDIS_FULL, WRITER_FIELD } from "../../../contract/worker-protocol.js";
+import type { TaskBatch } from "../../../gen/mesh/v1/batch.js";
 import type { Backoff } from "../../../gen/mesh/v1/task.js";
 import type { TaskReport } from "../../../gen/mesh/v1/worker_service.js";
 import type { AbortsInFlight } from "./aborts-in-flight.js";
@@ -39,6 +40,8 @@ export interface TaskAssignment extends HandlerFields, HasStartDeadline {
   readonly after: readonly string[];
   /** If true, a timeout is reported only after the handler returns, so that the key stays blocked. */
   readonly hasOrderedKey?: boolean | undefined;
+  /** A place gets the tasks of a batch consecutively, and `size` is then their number. */
+  readonly batch?: TaskBatch | undefined;
 }
 
 export type AttemptTimes = Pick<TaskReport, "startedAtMs" | "finishedAtMs">;
@@ -224,9 +227,11 @@ export class Attempt implements AttemptListener {
   }
 
   #handleTimeout(): void {
-    const failure = timeoutFailure(this.assignment.timeoutMs);
+    const { timeoutMs, batch } = this.assignment;
+    const failure = timeoutFailure(timeoutMs);
+    const batchSize = batch?.size === 1 ? undefined : batch?.size;
     if (this.#hasWaitedForMemory) this.#handBackForMemory();
-    else this.#interrupt({ kind: "failure", failure }, "timed-out");
+    else this.#interrupt({ kind: "failure", failure, batchSize }, "timed-out");
   }
 
   #handBackForMemory(): MeshResponse {

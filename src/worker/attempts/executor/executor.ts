@@ -1,5 +1,6 @@
 // Runs this node's assigned tasks with limited concurrency and reports their outcomes. It knows nothing of
 // leases or leaders. Its caller decides when to abort.
+import type { BatchType } from "../../../gen/mesh/v1/batch.js";
 import type { TaskReport } from "../../../gen/mesh/v1/worker_service.js";
 import { HighChurnMap } from "../../../platform/collections/high-churn-map.js";
 import { AbortsInFlight } from "./aborts-in-flight.js";
@@ -10,6 +11,7 @@ import {
   type HandlerOutput,
   type TaskAssignment,
 } from "./attempt.js";
+import { BatchCollector } from "./batch-collector.js";
 import type { HandlerPlace, LateFact } from "./handler-place.js";
 import type { RegisteredType, HandlerRegistry } from "./handler-registry.js";
 import type { AbortReason } from "../handler.js";
@@ -19,7 +21,12 @@ import { runHandler } from "../run-handler.js";
 import type { StopOrder } from "../stop-order.js";
 import { machineMs } from "../builtins.js";
 import { isLate, StartDeadlineTimer } from "../start-deadline.js";
-import { KEY_HOLD_MS, MAX_PREFETCH, UNSTARTED } from "../../../contract/worker-protocol.js";
+import {
+  BATCH_LIMITS,
+  KEY_HOLD_MS,
+  MAX_PREFETCH,
+  UNSTARTED,
+} from "../../../contract/worker-protocol.js";
 
 /** Maximum waiting assignments per slot. Further ones are handed back. */
 export const MAX_WAITING_PER_SLOT = 4;
@@ -30,7 +37,8 @@ export const MAX_WAITING_PER_SLOT = 4;
  * - No attempt starts while running >= capacity.
  * - A slot is free as soon as its attempt is settled or aborted, even if the handler continues.
  *
- * A task that needs a thread also waits for a free one, and other tasks may overtake it.
+ * A task that needs a thread also waits for a free one, and a task of a batch for the others. Other tasks may
+ * overtake them.
  */
 export class Executor {
   readonly aborts = new AbortsInFlight();
@@ -46,6 +54,9 @@ export class Executor {
     () => this.#waiting.values(),
     () => this.#returnPrefetched(),
   );
+  readonly #batches: BatchCollector;
+  /** How many more tasks than usual it holds, because those of a batch share a slot. */
+  readonly #batchAllowance: number;
   #slots: number;
   #permitUntilMs = Number.POSITIVE_INFINITY;
   #completed = 0;
@@ -57,6 +68,9 @@ export class Executor {
   constructor(options: ExecutorOptions) {
     this.#options = options;
     this.#slots = options.slots;
+    const { batchTypes = [] } = options;
+    this.#batches = new BatchCollector(batchTypes, () => this.#schedule());
+    this.#batchAllowance = batchTypes.length === 0 ? 0 : BATCH_LIMITS.tasks;
     this.#nowMs = options.nowMs ?? Date.now;
     this.#owner = {
       ...options,
@@ -75,12 +89,15 @@ export class Executor {
 
   /** Maximum attempts passed to their places at a time. */
   get #capacity(): number {
-    return this.#slots + (this.#options.hostEnforcesSlots === true ? MAX_PREFETCH : 0);
+    if (this.#options.hostEnforcesSlots !== true) return this.#slots;
+    return this.#slots + MAX_PREFETCH + this.#batchAllowance;
   }
 
   /** Changes the number of slots. Attempts that are running continue. */
   resize(slots: number): void {
     this.#slots = slots;
+    // A host that has paused returns these tasks, which should not wait for their batch first.
+    this.#batches.closeAll();
     this.#schedule();
   }
 
@@ -103,6 +120,7 @@ export class Executor {
       return;
     }
     this.#waiting.set(taskId, assignment);
+    this.#batches.add(assignment);
     this.#startDeadlineTimer.watch(assignment);
     this.#schedule();
   }
@@ -222,7 +240,7 @@ export class Executor {
     const rejection = this.#rejectionOfType(assignment.type);
     if (rejection !== undefined) return rejection;
     const credit = assignment.startByMs === undefined ? 0 : MAX_PREFETCH;
-    if (this.#waiting.size >= this.#slots * MAX_WAITING_PER_SLOT + credit) {
+    if (this.#waiting.size >= this.#slots * MAX_WAITING_PER_SLOT + credit + this.#batchAllowance) {
       return "the node has no free slot";
     }
     return undefined;
@@ -244,7 +262,7 @@ export class Executor {
   }
 
   #startWaiting(): void {
-    for (const [taskId, assignment] of this.#waiting) {
+    for (const [, assignment] of this.#waiting) {
       if (this.#running.size >= this.#capacity) return;
       if (this.#options.mayStart?.() === false || machineMs() >= this.#permitUntilMs) return;
       const taskType = this.#options.handlers.get(assignment.type);
@@ -257,11 +275,20 @@ export class Executor {
         this.#returnPrefetched();
         continue;
       }
-      this.#waiting.delete(taskId);
-      const attempt = new Attempt(assignment, taskType, this.#owner);
-      this.#running.set(taskId, attempt);
-      attempt.start();
+      if (assignment.batch === undefined) this.#start(assignment, taskType);
+      else for (const member of this.#readyBatchOf(assignment)) this.#start(member, taskType);
     }
+  }
+
+  #readyBatchOf(assignment: TaskAssignment): readonly TaskAssignment[] {
+    return this.#batches.take(assignment, (one) => this.#waiting.get(one.taskId) === one);
+  }
+
+  #start(assignment: TaskAssignment, taskType: RegisteredType): void {
+    this.#waiting.delete(assignment.taskId);
+    const attempt = new Attempt(assignment, taskType, this.#owner);
+    this.#running.set(assignment.taskId, attempt);
+    attempt.start();
   }
 
   #returnPrefetched(): void {
@@ -346,6 +373,7 @@ function outcomeOf(result: AttemptResult): TaskReport["outcome"] {
     case "result":
       return { $case: "result", value: result.json };
     case "failure":
+      if (result.batchSize !== undefined) return { $case: "batchFailed", value: result.batchSize };
       return { $case: "failure", value: result.failure };
     case "suspended":
       return { $case: "suspended", value: result.suspension };
@@ -368,6 +396,8 @@ export interface ExecutorOptions extends HandlerOutput {
    * slot is refilled without a message between threads. Default: false.
    */
   readonly hostEnforcesSlots?: boolean;
+  /** They require `hostEnforcesSlots`. Default: none. */
+  readonly batchTypes?: readonly BatchType[] | undefined;
   readonly handlers: Pick<HandlerRegistry, "get">;
   /** For the types that do not run in the node's own thread. Closed when the executor has stopped. */
   readonly places: Readonly<Partial<Record<"thread" | "host", HandlerPlace>>>;

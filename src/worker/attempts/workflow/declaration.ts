@@ -1,6 +1,6 @@
 // Declares a handler as a workflow. A node and its handler module each load their own copy of the SDK, so the
 // declaration reaches the runtime through registered symbols.
-import type { HandledTask, HandlerContext, StepOptions, TaskHandler } from "../handler.js";
+import type { HandledTask, HandlerContext, StepOptions } from "../handler.js";
 import { checkKeys, validatePolicy } from "./arguments.js";
 
 /** The defaults for the steps of a workflow, and how its own failures count. */
@@ -64,6 +64,6 @@ export function workflow<Task = HandledTask, Context = HandlerContext, Returned 
 }
 
 /** Undefined for a plain handler. */
-export function workflowOptionsOf(handler: TaskHandler): WorkflowOptions | undefined {
+export function workflowOptionsOf(handler: object): WorkflowOptions | undefined {
   return (handler as { [OPTIONS]?: WorkflowOptions })[OPTIONS];
 }
