@@ -23,7 +23,7 @@ export interface BatchOptions {
 
 /** A task of a batch. If its `signal` is aborted, its outcome is ignored. */
 export interface BatchTask<Data = unknown>
-  extends HandledTask, Pick<HandlerContext, "signal" | "fence" | "log" | "progress"> {
+  extends HandledTask, Pick<HandlerContext, "signal" | "fence" | "log" | "progress" | "stream"> {
   readonly data: Data;
 }
 
@@ -134,8 +134,8 @@ class LazySignal {
 }
 
 function batchTaskOf({ task, context }: BatchMember): BatchTask {
-  const { fence, log, progress } = context;
-  return Object.assign(new LazySignal(context), task, { fence, log, progress });
+  const { fence, log, progress, stream } = context;
+  return Object.assign(new LazySignal(context), task, { fence, log, progress, stream });
 }
 
 function abortedWithAll(signals: readonly AbortSignal[]): AbortSignal {

@@ -21,7 +21,7 @@ import { durableCalls } from "../../worker/attempts/workflow/calls.js";
 import { type Declarable, DECLARE } from "../../worker/attempts/workflow/declaration.js";
 import { read, related } from "../../worker/attempts/workflow/requests.js";
 import { currentScope } from "../../worker/attempts/workflow/scope.js";
-import { progressOf } from "../../worker/attempts/progress.js";
+import { chunkOf, progressOf } from "../../worker/attempts/progress.js";
 import { type BatchHandler, callBatch, isError } from "./batch-handler.js";
 import type { Handler } from "./handlers.js";
 import { MemoryTask } from "./memory-task.js";
@@ -51,6 +51,8 @@ export interface FakeContext extends HandlerContext {
   readonly progressed: readonly number[];
   /** Every value that a mesh would show as `progressData`. An invalid value adds a warning to `lines`. */
   readonly progressData: readonly unknown[];
+  /** Every chunk passed to `stream`, as a reader would get it. */
+  readonly streamed: readonly unknown[];
   readonly lines: readonly FakeLine[];
   /** Submitted child tasks, in order, with the ids `child-1`, `child-2` and so on. */
   readonly submitted: readonly SubmittedChild[];
@@ -137,6 +139,11 @@ export function fakeContext({
       else if (progress.data !== undefined) progressData.push(JSON.parse(progress.data));
       if (typeof value === "number") progressed.push(value);
     },
+    streamed: recorder.streamed,
+    stream: (chunk) => {
+      const json = chunkOf(chunk);
+      if (recorder.isNew("stream")) recorder.streamed.push(JSON.parse(json));
+    },
     log: { debug: logAt("debug"), info: logAt("info"), warn: logAt("warn"), error: logAt("error") },
     retryAfter: (ms, message) => {
       throw new RetryAfterError(ms, message);
@@ -154,6 +161,7 @@ export function fakeContext({
 class Recorder {
   readonly progressed: number[] = [];
   readonly progressData: unknown[] = [];
+  readonly streamed: unknown[] = [];
   readonly lines: FakeLine[] = [];
   readonly submitted: SubmittedChild[] = [];
   readonly steps: Record<string, unknown>;

@@ -158,7 +158,9 @@ export class MemoryTask implements WorkflowStore {
     const all = this.#resultsOf(descendants ? "descendants" : "children");
     const count = (status: string): number => all.filter((one) => one.status === status).length;
     const [completed, dead, cancelled] = ["completed", "dead", "cancelled"].map(count);
-    const value = JSON.stringify({ total: all.length, completed, dead, cancelled });
+    const failures = all.filter(({ status }) => status === "dead" || status === "cancelled");
+    const failed = Object.fromEntries(failures.map(({ id, status }) => [id, status]));
+    const value = JSON.stringify({ total: all.length, completed, dead, cancelled, failed });
     return { ...ready, value, hasFailures: completed !== all.length };
   }
 

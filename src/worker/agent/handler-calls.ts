@@ -6,6 +6,7 @@ import type { SubmitOptions } from "../../contract/task-types/index.js";
 import type { RequestOf, ResponseOf } from "../../contract/operations.js";
 import { MEMORY_RETRY_MS, WRITER_FIELD } from "../../contract/worker-protocol.js";
 import { StepKind, type StepWrite } from "../../gen/mesh/v1/steps.js";
+import type { AttemptChunks } from "../../gen/mesh/v1/stream_service.js";
 import { type Task, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { type RelatedResult, TaskRelation } from "../../gen/mesh/v1/task_family.js";
 import type {
@@ -70,6 +71,7 @@ export interface MeshAccess {
     request: RequestOf<"listTaskResults">,
     signal: AbortSignal,
   ): Promise<ResponseOf<"listTaskResults">>;
+  appendChunks(request: RequestOf<"appendChunks">, signal: AbortSignal): Promise<unknown>;
 }
 
 type RequestingTask = Pick<
@@ -132,6 +134,10 @@ export class HandlerCalls {
   /** Never rejects. The mesh refuses the fact if the task has moved on. */
   async recordLate(late: LateFact): Promise<void> {
     await this.#record(late, AbortSignal.timeout(RETRY_FOR_MS)).catch(() => undefined);
+  }
+
+  appendChunks(attempts: AttemptChunks[], signal: AbortSignal): Promise<unknown> {
+    return withRetries(signal, () => this.#mesh.appendChunks({ attempts }, signal));
   }
 
   async #dispatch(

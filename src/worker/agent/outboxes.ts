@@ -28,10 +28,10 @@ const MAX_RESETS = 4;
 
 export class ReportOutbox {
   readonly #send: (reports: readonly TaskReport[]) => void;
-  readonly #isAborting: (report: TaskReport) => boolean;
+  readonly #isBlocked: (report: TaskReport) => boolean;
   readonly #reports = new HighChurnMap<string, TaskReport>();
-  /** Reports that wait for an abort to reach a handler, oldest first. */
-  #awaitingAbort: TaskReport[] = [];
+  /** Reports for which `isBlocked` was true, oldest first. */
+  #blocked: TaskReport[] = [];
   /** Unsent reports from this event loop iteration. A log replay ends many of them before they are sent. */
   #unsent: TaskReport[] = [];
   /** Reports that wait for capacity in the send window, oldest first. */
@@ -48,15 +48,15 @@ export class ReportOutbox {
 
   /**
    * @param send sends reports to the leader if one is attached. Otherwise they are resent later.
-   * @param isAborting whether an abort has yet to reach the attempt's handler. If so, the report waits for
-   *   `abortDelivered`.
+   * @param isBlocked whether an abort has yet to reach the attempt's handler, or its live output the mesh. If so,
+   *   the report waits for `sendUnblocked`.
    */
   constructor(
     send: (reports: readonly TaskReport[]) => void,
-    isAborting: (report: TaskReport) => boolean = () => false,
+    isBlocked: (report: TaskReport) => boolean = () => false,
   ) {
     this.#send = send;
-    this.#isAborting = isAborting;
+    this.#isBlocked = isBlocked;
   }
 
   /** Number of unacknowledged reports. */
@@ -95,11 +95,11 @@ export class ReportOutbox {
     else this.#flushImmediate ??= setImmediate(() => this.#flushUnsent());
   }
 
-  /** Sends the reports that no longer have to wait for an abort. */
-  abortDelivered(): void {
-    if (this.#awaitingAbort.length === 0) return;
-    this.#unsent = [...this.#awaitingAbort, ...this.#unsent];
-    this.#awaitingAbort = [];
+  /** Sends the reports that are no longer blocked. */
+  sendUnblocked(): void {
+    if (this.#blocked.length === 0) return;
+    this.#unsent = [...this.#blocked, ...this.#unsent];
+    this.#blocked = [];
     this.#flushImmediate ??= setImmediate(() => this.#flushUnsent());
   }
 
@@ -117,10 +117,10 @@ export class ReportOutbox {
     const sent: TaskReport[] = [];
     const isWindowOpen = this.#windowLength === MAX_UNACKNOWLEDGED_LENGTH;
     // Hand-backs stay in order, because the leader reassigns their tasks in the order in which they arrive.
-    let isHandBackWaiting = this.#awaitingAbort.some(isHandBack);
+    let isHandBackWaiting = this.#blocked.some(isHandBack);
     for (const report of reports) {
-      if (this.#isAborting(report) || (isHandBackWaiting && isHandBack(report))) {
-        this.#awaitingAbort.push(report);
+      if (this.#isBlocked(report) || (isHandBackWaiting && isHandBack(report))) {
+        this.#blocked.push(report);
         isHandBackWaiting ||= isHandBack(report);
       } else if (isWindowOpen && lengthOf(report) < LARGE_REPORT_LENGTH) sent.push(report);
       else if (!this.#inFlight.has(report)) this.#waitingForWindow.add(report);
@@ -164,7 +164,7 @@ export class ReportOutbox {
 
   /** Resends all reports to a newly attached leader, which may have none of them. */
   resend(): void {
-    this.#awaitingAbort = [];
+    this.#blocked = [];
     this.#waitingForWindow.clear();
     this.#inFlight.clear();
     this.#inFlightLength = 0;

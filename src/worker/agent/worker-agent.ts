@@ -28,6 +28,8 @@ import { decryptDefinition } from "../../security/encryption/decrypt.js";
 import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import { Executor, type ExecutorOptions } from "../attempts/executor/executor.js";
 import { Waiters } from "../attempts/executor/waiters.js";
+import { describeThrown } from "../attempts/outcome.js";
+import { ChunkOutbox } from "./chunk-outbox.js";
 import { HandlerCalls, type MeshAccess } from "./handler-calls.js";
 import { TimedLease, type TimedLeaseOptions } from "./lease.js";
 import {
@@ -59,6 +61,7 @@ export class WorkerAgent {
   readonly #outbox: ReportOutbox;
   readonly #progress: ProgressOutbox;
   readonly #logs: LogOutbox;
+  readonly #chunks: ChunkOutbox;
   readonly #lease: TimedLease;
   /** Assigned tasks that still wait for the lease or for their definition. */
   readonly #awaiting: DefinitionQueue;
@@ -78,8 +81,14 @@ export class WorkerAgent {
     this.#options = options;
     this.#outbox = new ReportOutbox(
       (reports) => this.#send(reports),
-      (report) => this.executor.aborts.has(report),
+      (report) => this.executor.aborts.has(report) || this.#chunks.has(report.taskId),
     );
+    this.#chunks = new ChunkOutbox({
+      send: (attempts, signal) => this.#calls.appendChunks(attempts, signal),
+      onSettled: () => this.#outbox.sendUnblocked(),
+      onFailed: (error) =>
+        options.logger.warn({ cause: describeThrown(error) }, "chunks of live output were dropped"),
+    });
     this.#progress = new ProgressOutbox((progress) => this.#channel?.sendProgress(progress));
     this.#logs = new LogOutbox((logs) => {
       this.#channel?.sendLogs(logs);
@@ -118,12 +127,13 @@ export class WorkerAgent {
       recordLate: (fact) => void calls.recordLate(fact),
       progress: (taskId, fence, percent = 0, data) =>
         this.#progress.add({ taskId, fence, percent, data }),
+      chunk: ({ taskId, fence }, sequence, json) => this.#chunks.add(taskId, fence, sequence, json),
       line: (assignment, line) => {
         options.executor.line?.(assignment, line);
         this.#logs.add(assignment, line);
       },
     });
-    this.executor.aborts.onRemoved(() => this.#outbox.abortDelivered());
+    this.executor.aborts.onRemoved(() => this.#outbox.sendUnblocked());
   }
 
   /** Starts sending keepalives, several per lease. */
@@ -144,6 +154,7 @@ export class WorkerAgent {
   async stop(graceMs: number, { awaitsAssignments = false } = {}): Promise<void> {
     await this.executor.stop(graceMs);
     this.#handBackAwaiting("the node is stopping");
+    await this.#chunks.stop(STOP_ACK_TIMEOUT_MS);
     const deadlineMs = this.#options.monotonicMs() + STOP_ACK_TIMEOUT_MS;
     const remainingMs = (): number => Math.max(0, deadlineMs - this.#options.monotonicMs());
     await this.#outbox.waitUntilAcknowledged(STOP_ACK_TIMEOUT_MS);
@@ -484,7 +495,10 @@ export interface WorkerAgentOptions extends DefinitionSources, Pick<TimedLeaseOp
   /** The last log index on disk when this process started. Assignments up to it ran in an earlier process. */
   readonly startupIndex: number;
   /** Where and how the handlers run. */
-  readonly executor: Omit<ExecutorOptions, "report" | "mayStart" | "handleRequest" | "progress">;
+  readonly executor: Omit<
+    ExecutorOptions,
+    "report" | "mayStart" | "handleRequest" | "progress" | "chunk"
+  >;
   readonly mesh: MeshAccess;
   /** Called on each grant with the remaining lease time in milliseconds. */
   readonly onLease?: (remainingMs: number) => void;

@@ -3,7 +3,7 @@ import { HandlerRun, type RunAttempt } from "./handler-run.js";
 import { type HandlerContext, RetryAfterError } from "./handler.js";
 import { LogRateLimiter, LINES_PER_SECOND, type LogLevel, logLine } from "./log-line.js";
 import { builtins } from "./builtins.js";
-import { type Progress, progressOf } from "./progress.js";
+import { chunkOf, type Progress, progressOf } from "./progress.js";
 import { durableCalls } from "./workflow/calls.js";
 import { type Declarable, DECLARE } from "./workflow/declaration.js";
 import { read, related } from "./workflow/requests.js";
@@ -51,6 +51,7 @@ export class AttemptContext {
   #progressAtMs = Number.NEGATIVE_INFINITY;
   /** The latest progress value, if it was throttled. */
   #pendingProgress: Extract<Progress, { kind: "valid" }> | undefined;
+  #chunkCount = 0;
   #hasWarnedOfProgress = false;
   #timer: NodeJS.Timeout | undefined;
 
@@ -73,6 +74,7 @@ export class AttemptContext {
         error: (message, fields) => this.#writeLine("error", message, fields),
       },
       progress: (value) => this.#reportProgress(value),
+      stream: (chunk) => this.#stream(chunk),
       retryAfter: (ms, message) => {
         throw new RetryAfterError(ms, message);
       },
@@ -112,6 +114,14 @@ export class AttemptContext {
     if (count === 0) return;
     const text = `${count} lines dropped: a task may write ${LINES_PER_SECOND} per second`;
     this.#options.listener.line(logLine(this.#options.nowMs(), "warn", text, undefined));
+  }
+
+  #stream(chunk: unknown): void {
+    const json = chunkOf(chunk);
+    // An earlier run has sent the chunks of the code that is replayed.
+    if (this.#isMuted() || this.run.usedWorkflow?.isReplaying === true) return;
+    this.#options.listener.chunk(this.#chunkCount, json);
+    this.#chunkCount += 1;
   }
 
   #reportProgress(value: unknown): void {

@@ -57,6 +57,12 @@ export interface HandlerContext {
    * value is ignored, with a warning in the task's log.
    */
   readonly progress: (value: unknown) => void;
+  /**
+   * Appends a chunk to the task's live output, without waiting. Read it with `client.stream`.
+   *
+   * @throws TypeError unless the chunk is a JSON value of at most 64 KiB
+   */
+  readonly stream: (chunk: unknown) => void;
   readonly log: TaskLog;
   /**
    * Fails the attempt and retries after `ms` milliseconds, overriding the backoff. Unlike `snooze`,
@@ -195,6 +201,11 @@ export interface ChildrenOptions {
    * Default: false.
    */
   readonly descendants?: boolean | undefined;
+  /**
+   * Return as soon as a child is dead or cancelled. If others are unfinished then, `results` lists only the failed
+   * ones. It cannot be combined with `descendants`. Default: false.
+   */
+  readonly failFast?: boolean | undefined;
 }
 
 export interface EventOptions {

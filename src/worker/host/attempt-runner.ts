@@ -173,6 +173,7 @@ export class AttemptRunner {
       listener: {
         progress: (percent, data) => outbox.add({ kind: "progress", number, percent, data }),
         line: (line) => outbox.add({ kind: "line", number, line }),
+        chunk: (sequence, json) => outbox.add({ kind: "chunk", number, sequence, json }),
         sendRequest: (request) =>
           this.#pendingRequests.sendRequest((requestId) =>
             outbox.add({ kind: "request", number, requestId, request }),

@@ -100,6 +100,9 @@ export class HostedAttempts implements AttemptHost {
       case "line":
         attempt?.listener.line(event.line);
         break;
+      case "chunk":
+        attempt?.listener.chunk(event.sequence, event.json);
+        break;
       case "request": {
         const { requestId, request } = event;
         const pendingResponse =

@@ -6,7 +6,7 @@
 //   to host    permit                   until when attempts may start; they wait without one
 //   to host    recall                   return an attempt unless it has started (response: recalled)
 //   from host  started                  the handler is about to be called, so its timeout starts
-//   from host  progress, line           the handler's output
+//   from host  progress, line, chunk    the handler's output
 //   from host  report                   the outcome; one for each assign that was not recalled
 //   from host  request                  a handler's request to the mesh
 //   to host    response                 the mesh's response to that request
@@ -89,6 +89,12 @@ export type AttemptEvent =
       readonly data?: string | undefined;
     }
   | { readonly kind: "line"; readonly number: AttemptNumber; readonly line: LogLine }
+  | {
+      readonly kind: "chunk";
+      readonly number: AttemptNumber;
+      readonly sequence: number;
+      readonly json: string;
+    }
   | {
       readonly kind: "request";
       readonly number: AttemptNumber;

@@ -23,6 +23,7 @@ export const NO_ACCESS: MeshAccess = {
   syncWorkflow: notCalled,
   listKnownChildren: notCalled,
   listResults: notCalled,
+  appendChunks: notCalled,
 };
 
 /** Registers types that run in the node's own thread. */

@@ -420,6 +420,8 @@ export class MeshWorker {
           this.#openClient().call("listKnownChildren", request, { signal }),
         listResults: (request, signal) =>
           this.#openClient().call("listTaskResults", request, { signal }),
+        appendChunks: (request, signal) =>
+          this.#openClient().call("appendChunks", request, { signal }),
       },
       onLease: (remainingMs) => (cell.leaseUntilMs = machineMs() + remainingMs),
       onLeaseChange: (isHeld) => {

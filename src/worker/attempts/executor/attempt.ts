@@ -67,6 +67,8 @@ export interface AttemptListener {
   /** 0 to 100, JSON text or both; at most every 200 ms, and once more at the end. */
   progress(percent: number | undefined, data?: string): void;
   line(line: LogLine): void;
+  /** Live output. `sequence` is the number of earlier chunks. */
+  chunk(sequence: number, json: string): void;
   /** Never rejects. */
   sendRequest(request: MeshRequest): Promise<MeshResponse>;
 }
@@ -77,6 +79,7 @@ export interface HandlerOutput {
   readonly progress?: (taskId: string, fence: number, percent?: number, data?: string) => void;
   /** Called for each line that a handler writes. */
   readonly line?: (assignment: TaskAssignment, line: LogLine) => void;
+  readonly chunk?: (assignment: TaskAssignment, sequence: number, json: string) => void;
   /** Performs a mesh request until `signal` is aborted. Never rejects. Default: every request is rejected. */
   readonly handleRequest?: (
     assignment: TaskAssignment,
@@ -198,6 +201,10 @@ export class Attempt implements AttemptListener {
 
   line(line: LogLine): void {
     if (!this.#isDone) this.#owner.line?.(this.assignment, line);
+  }
+
+  chunk(sequence: number, json: string): void {
+    if (!this.#isDone) this.#owner.chunk?.(this.assignment, sequence, json);
   }
 
   async sendRequest(request: MeshRequest): Promise<MeshResponse> {

@@ -4,6 +4,8 @@ import type { TaskAssignment } from "./attempt.js";
 
 /** The last tasks of a batch are still in flight when the leader closes it. */
 const IN_FLIGHT_MS = 50;
+/** A batch that does not wait has its final size. A task is missing only if it was cancelled on the way. */
+const MISSING_AFTER_MS = 1_000;
 
 interface Collection {
   readonly tasks: TaskAssignment[];
@@ -28,8 +30,9 @@ export class BatchCollector {
     if (batch === undefined) return;
     let collection = this.#collecting.get(batch.id);
     if (collection === undefined) {
-      const waitMs = this.#types.find((one) => one.type === type)?.waitMs ?? 0;
-      const timer = setTimeout(() => this.#close(batch.id), waitMs + IN_FLIGHT_MS).unref();
+      const { size, waitMs = 0 } = this.#types.find((one) => one.type === type) ?? {};
+      const delayMs = waitMs > 0 && batch.size === size ? waitMs + IN_FLIGHT_MS : MISSING_AFTER_MS;
+      const timer = setTimeout(() => this.#close(batch.id), delayMs).unref();
       this.#collecting.set(batch.id, (collection = { tasks: [], timer }));
     }
     if (collection.tasks.push(assignment) >= batch.size) this.#close(batch.id);

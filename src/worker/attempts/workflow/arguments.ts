@@ -43,6 +43,11 @@ export interface StepPolicy {
   readonly undo: ((result: unknown, step: StepContext) => unknown) | undefined;
 }
 
+export interface ChildrenPolicy {
+  readonly descendants: boolean;
+  readonly failFast: boolean;
+}
+
 /** A child as the handler has described it. */
 export interface ChildSpec {
   readonly request: Omit<ChildRequest, "id" | "origin">;
@@ -84,10 +89,16 @@ export function validateTimeout(options: EventOptions): number | undefined {
 }
 
 /** Other keys are ignored, because `promise.then(ctx.waitForChildren)` passes any value. */
-export function includesDescendants(options: ChildrenOptions | undefined): boolean {
-  const { descendants = false } = options ?? {};
-  if (typeof descendants === "boolean") return descendants;
-  throw new NonRetryableError("ctx.waitForChildren: descendants must be true or false");
+export function validateChildrenWait(options: ChildrenOptions | undefined): ChildrenPolicy {
+  const { descendants = false, failFast = false } = options ?? {};
+  for (const [name, value] of Object.entries({ descendants, failFast }))
+    if (typeof value !== "boolean")
+      throw new NonRetryableError(`ctx.waitForChildren: ${name} must be true or false`);
+  if (descendants && failFast)
+    throw new NonRetryableError(
+      "ctx.waitForChildren: failFast cannot be combined with descendants",
+    );
+  return { descendants, failFast };
 }
 
 export function validatePolicy(options: StepOptions, defaults: StepDefaults): StepPolicy {

@@ -10,8 +10,8 @@ import {
 } from "../handler.js";
 import {
   checkName,
-  includesDescendants,
   validateChild,
+  validateChildrenWait,
   validateDate,
   validateDuration,
   validateInvoke,
@@ -91,7 +91,7 @@ export function durableCalls(runOf: () => Run): DurableCalls {
     waitForChildren: (options) =>
       guarded(() => {
         const scope = betweenSteps(runOf(), "waitForChildren");
-        return scope.run.call(new ChildrenWait(scope, includesDescendants(options)));
+        return scope.run.call(new ChildrenWait(scope, validateChildrenWait(options)));
       }),
     patched: (name) => {
       const scope = betweenSteps(runOf(), "patched", name);

@@ -15,7 +15,7 @@ import {
   MeshRequestError,
   type TaskResult,
 } from "../handler.js";
-import { type ChildSpec, parseResult, type StepPolicy } from "./arguments.js";
+import { type ChildrenPolicy, type ChildSpec, parseResult, type StepPolicy } from "./arguments.js";
 import { recordSeen } from "./effect-checks.js";
 import type { Claim } from "./known-children.js";
 import { Effect, Operation } from "./operation.js";
@@ -196,13 +196,13 @@ interface FinishedCounts extends ChildCounts {
 }
 
 export class ChildrenWait extends Operation {
-  readonly #descendants: boolean;
+  readonly #policy: ChildrenPolicy;
   #digest = "";
 
-  constructor(scope: Scope, descendants: boolean) {
+  constructor(scope: Scope, policy: ChildrenPolicy) {
     super(scope, CallKind.CHILDREN);
     this.takeName(`${scope.prefix}children`);
-    this.#descendants = descendants;
+    this.#policy = policy;
   }
 
   override get isDormant(): boolean {
@@ -215,9 +215,13 @@ export class ChildrenWait extends Operation {
   }
 
   override start(): void {
-    const [{ run, recorded }, descendants, digest] = [this, this.#descendants, this.#digest];
+    const [{ run, recorded }, { descendants, failFast }, digest] = [
+      this,
+      this.#policy,
+      this.#digest,
+    ];
     if (recorded?.status !== CallStatus.OPEN || recorded.digest !== digest)
-      this.record(FactType.STARTED, { descendants, digest });
+      this.record(FactType.STARTED, { descendants, digest, failFast: failFast || undefined });
     run.waits.add(this, {
       poll: () => {
         const listed = run.ledger.find(this.kind, this.name);
@@ -229,6 +233,7 @@ export class ChildrenWait extends Operation {
         // The task must resume when the first of several waits ends.
         suspension.descendants = descendants && (suspension.descendants ?? true);
         suspension.children = true;
+        if (failFast) suspension.failFast = true;
       },
     });
   }
@@ -242,11 +247,17 @@ export class ChildrenWait extends Operation {
   protected override resultOf(value: string): FinishedChildren {
     const stored = parseResult(value) as Partial<FinishedCounts> | undefined;
     const { total = 0, completed = 0, dead = 0, cancelled = 0, index, failed } = stored ?? {};
-    const [{ run }, relation] = [this, this.#descendants ? "descendants" : "children"] as const;
+    const [{ run }, relation] = [
+      this,
+      this.#policy.descendants ? "descendants" : "children",
+    ] as const;
+    // The other children may finish at any time, so a replay would see them differently.
+    const listsOnlyFailed = completed + dead + cancelled < total;
     async function* results(): AsyncGenerator<TaskResult> {
       for await (const task of related(run, relation, total, index)) {
         const status = failed?.[task.id];
-        yield status === undefined ? task : { ...task, status, result: null };
+        if (status !== undefined) yield { ...task, status, result: null };
+        else if (!listsOnlyFailed) yield task;
       }
     }
     const finished = { total, completed, dead, cancelled, results };
