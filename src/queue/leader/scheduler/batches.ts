@@ -25,6 +25,8 @@ export interface OpenBatch {
   readonly type: string;
   /** Undefined if it closes with the entry that opened it. */
   readonly closesAtMs: number | undefined;
+  /** The tasks that have joined. Like the worker, it also counts those that have been cancelled since. */
+  count: number;
 }
 
 export class Batches {
@@ -44,11 +46,10 @@ export class Batches {
     return this.#open.size > 0;
   }
 
-  /** The batch and its number of tasks, while it accepts more. */
-  filling(id: number, nowMs: number): (OpenBatch & { readonly count: number }) | undefined {
+  /** The batch, while it waits for more tasks. */
+  filling(id: number, nowMs: number): OpenBatch | undefined {
     const open = this.#open.get(id);
-    if (open?.closesAtMs === undefined || open.closesAtMs <= nowMs) return undefined;
-    return { ...open, count: this.#taskCounts.get(id) ?? 0 };
+    return (open?.closesAtMs ?? 0) > nowMs ? open : undefined;
   }
 
   /** Closes the batches that have waited long enough, or whose worker takes no more tasks. */
@@ -60,9 +61,9 @@ export class Batches {
   /** Call it before the round's assignments are logged, because it changes their `batch`. */
   endRound(): void {
     if (this.#blockedTypes.size > 0) this.#blockedTypes.clear();
-    for (const [id, { batch, closesAtMs }] of this.#open) {
+    for (const [id, { batch, closesAtMs, count }] of this.#open) {
       if (closesAtMs !== undefined) continue;
-      batch.size = this.#taskCounts.get(id) ?? 0;
+      batch.size = count;
       this.#open.delete(id);
     }
   }
@@ -104,7 +105,7 @@ export class Batches {
     // The parts of a failed batch have waited already.
     const waits = declared.waitMs > 0 && batch.size === declared.size;
     const closesAtMs = waits ? atMs + declared.waitMs : undefined;
-    const open = { batch, worker, type: task.type, closesAtMs };
+    const open = { batch, worker, type: task.type, closesAtMs, count: 0 };
     this.#open.set(batch.id, open);
     return open;
   }
@@ -115,7 +116,8 @@ export class Batches {
     if (batch === undefined) return true;
     const count = (this.#taskCounts.get(batch.id) ?? 0) + 1;
     this.#taskCounts.set(batch.id, count);
-    if (count >= batch.size) this.#open.delete(batch.id);
+    const open = this.#open.get(batch.id);
+    if (open !== undefined && (open.count += 1) >= batch.size) this.#open.delete(batch.id);
     if (isIsolated(assignment)) this.#isolating.add(workerId);
     return count === 1;
   }
@@ -124,12 +126,13 @@ export class Batches {
   remove(workerId: string, assignment: Assignment): boolean {
     const { batch } = assignment;
     if (batch === undefined) return true;
-    this.#open.delete(batch.id);
     if (isIsolated(assignment)) this.#isolating.delete(workerId);
     const count = (this.#taskCounts.get(batch.id) ?? 0) - 1;
-    if (count > 0) this.#taskCounts.set(batch.id, count);
-    else this.#taskCounts.delete(batch.id);
-    return count <= 0;
+    this.#taskCounts.set(batch.id, count);
+    if (count > 0) return false;
+    this.#taskCounts.delete(batch.id);
+    this.#open.delete(batch.id);
+    return true;
   }
 
   /** Halves the next batches of a task whose batch of `size` tasks has failed. */
