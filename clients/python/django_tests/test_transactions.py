@@ -125,6 +125,8 @@ LIMITS = [
     ("metadata", {"a": "v" * 256}, {"a": ""}, {"a b": 1}, {str(n): n for n in range(17)}),
     ("after", [], ["first"]),
     ("on_dependency_failure", None, "run"),
+    ("on_dead", cleanup, "", "a" * 129),
+    ("uses", {}, {"a b": 1}, {"llm": 0}, {f"l{n}": 1 for n in range(9)}),
     ("debounce", Debounce("k", 1, 1), Debounce("k", 2, 1), Debounce("", 1)),
     ("retention", Retention(dead=AHEAD), Retention(dead=AHEAD + 1)),
 ]

@@ -72,6 +72,7 @@ def test_task_info_equals_the_http_response() -> None:
             "stopped": False,
             "waiting_for": None,
             "on_dead": None,
+            "uses": {},
             "on_parent_failure": None,
             **pythonic(http("GET", f"/tasks/{id}")),
         }

@@ -85,7 +85,7 @@ def test_the_eager_mode_runs_the_alert() -> None:
         assert_reports(reported, dead.id)
 
 
-EARLY = {"total": 2, "completed": 0, "dead": 1, "cancelled": 0, "statuses": ["dead", "pending"]}
+EARLY = {"total": 2, "completed": 0, "dead": 1, "cancelled": 0, "statuses": ["dead"]}
 
 
 def test_fail_fast_returns_at_the_first_failure(mesh: TemporaryMesh) -> None:

@@ -7,6 +7,7 @@ import socket
 import subprocess
 import tempfile
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -101,10 +102,14 @@ def test_committed_rows_run_with_their_types_and_options(
             after=[first],
             on_dependency_failure="run",
             concurrency_key=7,
+            uses={"payments": 2},
+            on_dead=confirm,
         )
         second = outbox.submit(connection, configured, order=Order(1, ""))
     assert stored(connection) == [first, second]
 
+    with closing(App(taskmesh_mesh.nodes)) as admin:
+        admin.limits.set("payments")
     command = [*pytestconfig.getini("taskmesh_command"), "outbox", "relay", "--database-url", url]
     nodes = ["--nodes", ",".join(taskmesh_mesh.nodes)]
     with subprocess.Popen([*command, *nodes], env=ENVIRONMENT) as relay:
@@ -119,6 +124,7 @@ def test_committed_rows_run_with_their_types_and_options(
     assert (task.queue, task.priority, task.concurrency_key) == ("orders", 0, "7")
     assert (task.run_at, task.metadata) == (run_at, {"source": "shop"})
     assert (task.backoff.type, task.on_dependency_failure) == ("fixed", "run")
+    assert (task.uses, task.on_dead) == ({"payments": 2}, "confirm")
     assert traces == [(f"00-{trace_id}-{span_id}-01", "shop=1")]
 
 

@@ -1,6 +1,7 @@
 """Live output: streaming from each runner, reading and resuming, and the test helpers."""
 
 import asyncio
+import json
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
@@ -109,6 +110,9 @@ def test_a_reader_and_a_writer_outlast_an_outage(mesh: TemporaryMesh, tmp_path: 
 def test_bad_input_is_rejected(mesh: TemporaryMesh) -> None:
     with pytest.raises(ValueError, match="the limit is 65536"):
         current_task().stream("x" * 65_535)
+    current_task().stream(json.loads("[" * 100 + "]" * 100))
+    with pytest.raises(ValueError, match="at most 100 levels"):
+        current_task().stream(json.loads("[" * 101 + "]" * 101))
     with pytest.raises(ValueError, match="chunk"):
         current_task().stream(object())
     with pytest.raises(RefusedError, match="after cannot be 5"):

@@ -382,6 +382,24 @@ def test_nothing_is_sent_to_an_outdated_mesh(leader: Leader, connect: Connect) -
     assert (raised.value.code, leader.calls) == ("not_upgraded", [])
 
 
+def test_an_option_that_the_mesh_would_ignore_is_rejected(leader: Leader) -> None:
+    newer = Submission("mail", options={"uses": {"llm": 1}})
+    with closing(App(leader.address)) as app:
+        rejected, accepted = app.submit_many([newer, Submission("mail")])
+        assert (rejected.code, rejected.field) == ("not_upgraded", "uses")
+        for call in (
+            lambda: app.submit("mail", on_dead="alert"),
+            lambda: app.submit_many([newer], atomic=True),
+            lambda: app.schedules.put("nightly", "@daily", "mail", on_dead="alert"),
+        ):
+            with pytest.raises(UnavailableError, match="requires mesh version 9"):
+                call()
+        assert [item.id for item in leader.items] == [accepted.id]
+
+        leader.version = 9
+        assert app.submit("mail", on_dead="alert").created
+
+
 def test_a_worker_reports_an_outdated_mesh_once(
     leader: Leader, caplog: pytest.LogCaptureFixture
 ) -> None:

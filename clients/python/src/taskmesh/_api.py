@@ -3,6 +3,7 @@
 from .client.app import App, Task
 from .client.batch import BatchItem
 from .client.handle import Handle
+from .client.limits import KeyInfo, KeyRemoval, KeySettings, Limit
 from .client.options import Submission
 from .client.preview import BulkPreview, BulkResult
 from .client.queues import PerKey, Queue, QueueRetention, Rate
@@ -68,6 +69,10 @@ __all__ = [
     "InvalidDataError",
     "InvalidEventError",
     "JobInfo",
+    "KeyInfo",
+    "KeyRemoval",
+    "KeySettings",
+    "Limit",
     "Listing",
     "NonRetryableError",
     "PerKey",

@@ -103,6 +103,11 @@ class FakeContext:
         return [json.loads(item.chunk) for item in self._mesh._streams[TASK_ID]]
 
     @property
+    def blocked(self) -> dict[str, float]:
+        """The seconds of the latest `app.limits.block`, by name."""
+        return self._mesh.blocked.copy()
+
+    @property
     def submitted(self) -> list[Submission]:
         """The tasks that were submitted through the task's App. They do not run."""
         return list({one.id: one for one in self._submitted if one.id}.values())

@@ -18,6 +18,7 @@ from .gen import task_family_pb2 as family_pb
 from .gen import task_pb2
 from .gen import workflow_pb2 as pb
 from .gen.external_worker_service_pb2 import TaskToRun
+from .gen.limit_pb2 import BlockLimitRequest
 from .gen.steps_pb2 import SendEventRequest, StepWrite, Suspension
 from .gen.stream_service_pb2 import StreamItem
 from .gen.task_service_pb2 import SubmitTaskRequest
@@ -52,6 +53,8 @@ class MemoryMesh(Connection):
         self._children: dict[str, list[pb.KnownChild]] = defaultdict(list)
         self._streams: dict[str, list[StreamItem]] = defaultdict(list)
         self._item_numbers = itertools.count(1)
+        #: The seconds of the latest `limits.block`, by name. No task waits for it.
+        self.blocked: dict[str, float] = {}
         self._skipped_ms, self._fences = 0, itertools.count(1)
 
     def _now_ms(self) -> int:
@@ -206,6 +209,11 @@ class MemoryMesh(Connection):
             raise RefusedError("not_found", f"task {id} does not exist")
         return self._tasks[id]
 
+    async def change(self, method: Method, request: Any) -> Any:
+        if not isinstance(request, BlockLimitRequest):
+            return await super().change(method, request)
+        self.blocked[request.name] = request.for_ms / 1000
+
     async def read(self, method: Method, request: Any) -> Any:
         if isinstance(request, pb.SyncWorkflowRequest):
             return self._sync(request.id)
@@ -235,7 +243,8 @@ def _outcome_of(kind: int, tasks: list[task_pb2.Task]) -> pb.ReadyOutcome:
     has_failures = counts["completed"] < len(tasks)
     if kind == pb.CALL_KIND_CHILDREN:
         value = {name: counts[name] for name in ("completed", "dead", "cancelled")}
-        text = json_of({"total": len(tasks), **value})
+        failed = {one.id: status_of(one.status) for one in tasks if has_failure([one])}
+        text = json_of({"total": len(tasks), **value, "failed": failed})
         return pb.ReadyOutcome(type=pb.FACT_TYPE_COMPLETED, value=text, has_failures=has_failures)
     (child,) = tasks
     if not has_failures:

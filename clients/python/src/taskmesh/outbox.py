@@ -20,6 +20,7 @@ from .client.options import Submission, child_key, submission_of
 from .errors import TaskmeshError, invalid
 from .gen.task_service_pb2 import SubmitTaskRequest
 from .round_trip import untyped_json
+from .task_info import uses_of
 from .transport.writes import new_id
 from .validation import DEFAULT_DATA_LIMIT_BYTES, validate
 
@@ -139,6 +140,8 @@ def _row_of(
         fields = _json_of(request)
         if "runAtMs" in fields:
             fields["runAt"] = fields.pop("runAtMs")
+        if "uses" in fields:
+            fields["uses"] = uses_of(request)
         if "onDead" in fields:
             fields["onDead"] = request.on_dead.type
         stored = {name: value for name, value in fields.items() if name not in ("type", "data")}

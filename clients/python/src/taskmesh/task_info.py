@@ -10,6 +10,7 @@ from typing import Any, Literal, cast
 from uuid import UUID
 
 from .gen import steps_pb2, task_pb2, workflow_pb2
+from .gen.task_service_pb2 import SubmitTaskRequest
 from .times import Duration
 
 Status = Literal["scheduled", "pending", "running", "completed", "failed", "dead", "cancelled"]
@@ -329,6 +330,8 @@ class TaskInfo:
     values_omitted: bool = False
     #: Whether it is dead because its workflow cannot safely continue. `error` has the remedy.
     stopped: bool = False
+    #: The amounts that each start takes from named limits.
+    uses: Mapping[str, int] = field(default_factory=dict, hash=False)
     #: The type of the task that is submitted when this one dies.
     on_dead: str | None = None
     #: Set if it is cancelled when its parent dies or is cancelled.
@@ -354,6 +357,7 @@ class TaskInfo:
             payload_hidden=task.payload_hidden,
             values_omitted=task.values_omitted,
             stopped=task.stopped,
+            uses=uses_of(task),
             on_dead=task.on_dead or None,
             on_parent_failure="cancel" if task.on_parent_failure else None,
             priority=task.priority,
@@ -387,6 +391,10 @@ class TaskInfo:
             rollback=RollbackInfo.of(task.rollback) if task.HasField("rollback") else None,
             retention=Retention.of(task.retention) if task.HasField("retention") else None,
         )
+
+
+def uses_of(task: task_pb2.Task | task_pb2.TaskDefinition | SubmitTaskRequest) -> dict[str, int]:
+    return {one.name: one.amount for one in task.uses.items}
 
 
 def backoff_of(backoff: task_pb2.Backoff) -> Backoff:

@@ -20,12 +20,13 @@ MAX_TYPE_LENGTH, MAX_TEXT_LENGTH = 128, 256
 MIN_LEASE_SECONDS, MAX_LEASE_SECONDS = 0.1, 3600
 MAX_PRIORITY, MAX_ATTEMPTS = 9, 1_000
 MAX_LABELS, MAX_METADATA, MAX_DEPENDENCIES = 16, 16, 10_000
-MAX_JSON_DEPTH = 100
+MAX_USES, MAX_JSON_DEPTH = 8, 100
 #: The range and the default of the mesh's `limits.bodyBytes`.
 MIN_DATA_LIMIT_BYTES, DEFAULT_DATA_LIMIT_BYTES = 2**10, 2**20
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
 NAME_RULE = "must be 1 to 63 letters, digits, '.', '_' or '-', starting with a letter or digit"
+DEPTH_RULE = f"must be nested at most {MAX_JSON_DEPTH} levels deep"
 TASK_ID = re.compile(r"[0-9A-HJKMNP-TV-Z]{26}", re.IGNORECASE | re.ASCII)
 CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 
@@ -58,12 +59,23 @@ def validate(task: SubmitTaskRequest) -> None:
     _require(all(map(TASK_ID.fullmatch, task.after)), "after", "must contain handles or task IDs")
     if task.on_dependency_failure:
         _require(task.after, "on_dependency_failure", "can only be used with after")
+    _require(len(task.uses.items) <= MAX_USES, "uses", f"must name at most {MAX_USES} limits")
+    for use in task.uses.items:
+        _require(NAME.fullmatch(use.name), "uses", f"has an invalid name: each name {NAME_RULE}")
+        _require(use.amount >= 1, f"uses.{use.name}", "must be at least 1, or omitted")
     if task.HasField("on_dead"):
         _check_text("on_dead", task.on_dead.type, MAX_TYPE_LENGTH)
     if task.HasField("debounce"):
         _check_debounce(task)
     _check_times(task)
-    _check_depth(json.loads(task.data or "null", object_pairs_hook=_values_of_unique_keys))
+    if is_too_deep(task.data or "null"):
+        raise invalid("data", DEPTH_RULE)
+
+
+def is_too_deep(text: str) -> bool:
+    return _exceeds_depth(
+        json.loads(text, object_pairs_hook=_values_of_unique_keys), MAX_JSON_DEPTH
+    )
 
 
 def _check_debounce(task: SubmitTaskRequest) -> None:
@@ -116,12 +128,10 @@ def _values_of_unique_keys(pairs: list[tuple[str, Any]]) -> list[Any]:
     return [value for _, value in pairs]
 
 
-def _check_depth(value: Any, depth: int = 0) -> None:
-    if isinstance(value, list):
-        if depth == MAX_JSON_DEPTH:
-            raise invalid("data", f"must be nested at most {MAX_JSON_DEPTH} levels deep")
-        for item in value:
-            _check_depth(item, depth + 1)
+def _exceeds_depth(value: Any, levels: int) -> bool:
+    if not isinstance(value, list):
+        return False
+    return levels == 0 or any(_exceeds_depth(item, levels - 1) for item in value)
 
 
 def _require(condition: object, field: str, rule: str) -> None:

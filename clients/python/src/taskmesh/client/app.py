@@ -48,6 +48,7 @@ from .base import DEFAULT_TIMEOUT_SECONDS, Client, positive_seconds
 from .batch import BatchHandler, BatchItem
 from .handle import Handle
 from .invoking import invoke, local_result, split_step
+from .limits import Keys, Limits
 from .middleware import Chain
 from .options import Options, Submission, defaults_of, unknown_option
 from .preview import BulkAction, BulkPreview, BulkResult, apply_preview, preview_tasks
@@ -486,6 +487,14 @@ class App(Client):
     @property
     def queues(self) -> Queues:
         return Queues(self.connection)
+
+    @property
+    def keys(self) -> Keys:
+        return Keys(self.connection)
+
+    @property
+    def limits(self) -> Limits:
+        return Limits(self.connection)
 
     @property
     def schedules(self) -> Schedules:

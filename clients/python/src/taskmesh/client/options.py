@@ -53,6 +53,8 @@ class Options(TypedDict, total=False):
     retention: Retention
     #: A tenant or account. Keys in a queue take turns, and its per-key limits apply to each.
     concurrency_key: Key
+    #: The amount that each start takes from named limits, such as `{"llm": 900}`.
+    uses: Mapping[str, int]
     #: Handles or IDs of tasks that must finish first. In an atomic `submit_many`, an integer is
     #: the position of an earlier task.
     after: Handle[Any] | Sequence[str | int | Handle[Any]]
@@ -123,6 +125,10 @@ def wire_after(after: Any) -> list[str]:
     return [task.id if isinstance(task, Handle) else task for task in tasks]
 
 
+def wire_uses(uses: Mapping[str, int]) -> task_pb2.LimitUses:
+    return task_pb2.LimitUses(items=[{"name": name, "amount": n} for name, n in uses.items()])
+
+
 def wire_alert(task: str | DeclaredTask) -> task_pb2.TypeDefaults:
     return task_pb2.TypeDefaults(type=task if isinstance(task, str) else task.name)
 
@@ -179,6 +185,7 @@ WIRE_FIELDS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
     "debounce": ("debounce", wire_debounce, 'a Debounce, such as Debounce("page-1", delay=2)'),
     "retention": ("retention", wire_retention, "a Retention, such as Retention(completed=60)"),
     "concurrency_key": ("concurrency_key", wire_text, KEY),
+    "uses": ("uses", wire_uses, 'a dict of positive integers, such as {"llm": 900}'),
     "after": ("after", wire_after, "a list of handles or task IDs"),
     "on_dependency_failure": (
         "on_dependency_failure",

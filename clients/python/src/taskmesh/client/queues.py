@@ -7,7 +7,7 @@ from types import EllipsisType
 from typing import Any, Self
 
 from ..errors import converting, invalid
-from ..gen import queue_pb2, queue_service_pb2
+from ..gen import limit_pb2, queue_pb2, queue_service_pb2
 from ..listing import Listing, Page
 from ..task_info import optional_seconds
 from ..times import Duration, milliseconds
@@ -16,6 +16,7 @@ from .option_values import optional_ms
 from .variants import variants
 
 PAGE_SIZE = 100
+NO_CHANGE_RULE = "must set a limit, or remove one with None: omitted ones stay"
 STATES = ("scheduled", "pending", "running", "completed", "dead", "cancelled")
 #: The names by which the mesh knows the limits, if they differ from those of the arguments.
 WIRE_NAMES = {
@@ -101,12 +102,12 @@ class Queue:
     def of(cls, queue: queue_service_pb2.Queue) -> Queue:
         controls, limits = queue.controls, queue.controls.limits
         rule = limits.per_key
-        per_key = PerKey(rule.concurrency or None, _rate_of(rule), rule.ordered)
+        per_key = PerKey(rule.concurrency or None, rate_of(rule), rule.ordered)
         return cls(
             name=controls.name,
             paused=controls.paused,
             concurrency=limits.concurrency or None,
-            rate=_rate_of(limits),
+            rate=rate_of(limits),
             weight=limits.weight,
             counts={state: getattr(queue.counts, state) for state in STATES}
             if queue.HasField("counts")
@@ -159,9 +160,9 @@ class Queues:
         }
         given = {key: one for key, one in given.items() if one is not ...}
         if not given:
-            raise invalid("limits", "must set a limit, or remove one with None: omitted ones stay")
+            raise invalid("limits", NO_CHANGE_RULE)
         request = queue_service_pb2.LimitQueueRequest(
-            name=name, limits=_wire_limits(**given), only=",".join(_paths_of(given))
+            name=name, limits=wire_limits(**given), only=",".join(_paths_of(given))
         )
         response = await self._connection.change(lambda node: node.queues.LimitQueue, request)
         return Queue.of(response.queue)
@@ -183,6 +184,13 @@ class Queues:
 
     resume, aresume = variants(_resume)
 
+    async def _remove(self, name: str) -> None:
+        """Removes the settings and the name of a queue that has no tasks and no schedules."""
+        request = queue_service_pb2.RemoveQueueRequest(name=name)
+        await self._connection.change(lambda node: node.queues.RemoveQueue, request)
+
+    remove, aremove = variants(_remove)
+
     async def _page(self, after: str) -> Page[Queue]:
         request = queue_service_pb2.ListQueuesRequest(limit=PAGE_SIZE, after=after)
         response = await self._connection.read(lambda node: node.queues.ListQueues, request)
@@ -198,7 +206,7 @@ def _paths_of(given: dict[str, Any]) -> list[str]:
     return paths
 
 
-def _wire_limits(
+def wire_limits(
     concurrency: int | None = None,
     rate: Rate | None = None,
     weight: int | None = None,
@@ -208,7 +216,9 @@ def _wire_limits(
 ) -> queue_pb2.QueueLimits:
     for field, value in (("concurrency", concurrency), ("weight", weight)):
         if value == 0:
-            raise invalid(field, "must be at least 1, or None for no limit; or pause the queue")
+            raise invalid(
+                field, "must be at least 1, or None for no limit; to start nothing, pause"
+            )
     limits = queue_pb2.QueueLimits(per_key=_wire_per_key(per_key))
     with converting("concurrency", concurrency, "a positive integer, or None for no limit"):
         limits.MergeFrom(queue_pb2.QueueLimits(concurrency=concurrency))
@@ -231,7 +241,9 @@ def _wire_limits(
     return limits
 
 
-def _rate_of(limits: queue_pb2.QueueLimits | queue_pb2.PerKeyLimits) -> Rate | None:
+def rate_of(
+    limits: queue_pb2.QueueLimits | queue_pb2.PerKeyLimits | limit_pb2.Limit,
+) -> Rate | None:
     rate = limits.rate
     return Rate(rate.count, rate.per_ms / 1000, rate.burst) if limits.HasField("rate") else None
 

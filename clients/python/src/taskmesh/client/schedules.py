@@ -14,7 +14,7 @@ from ..gen import schedule_pb2, schedule_service_pb2
 from ..gen.task_pb2 import TypeDefaults
 from ..listing import Listing, Page
 from ..round_trip import untyped_json
-from ..task_info import Backoff, KeyScope, Retention, backoff_of, key_scope_of, time_of
+from ..task_info import Backoff, KeyScope, Retention, backoff_of, key_scope_of, time_of, uses_of
 from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds
 from ..transport.connection import Connection
 from ..transport.versions import OPTIONS_VERSION, newer_option
@@ -81,6 +81,7 @@ class Schedule:
     owner: str | None = None
     key_scope: KeyScope | None = None
     retention: Retention | None = None
+    uses: Mapping[str, int] = field(default_factory=dict, hash=False)
     on_dead: str | None = None
 
     @classmethod
@@ -124,6 +125,7 @@ class Schedule:
             remaining=max(0, schedule.limit - state.toward_limit) if schedule.limit else None,
             finished=state.finished,
             owner=schedule.owner or None,
+            uses=uses_of(schedule.task),
             on_dead=schedule.task.on_dead or None,
             key_scope=key_scope_of(schedule.task),
             retention=Retention.of(schedule.task.retention)

@@ -172,7 +172,8 @@ class ChildrenWait(ChildWait):
         if self._descendants:
             request.relation = family_pb.TASK_RELATION_DESCENDANTS
             request.MergeFrom(family_pb.ListTaskResultsRequest(max_index=value.get("index")))
-        results = Results(self.replay, request, types, value.get("failed") or {})
+        is_early = counts.completed + counts.dead + counts.cancelled < counts.total
+        results = Results(self.replay, request, types, value.get("failed") or {}, is_early)
         request.min_index = self._family.index
         return Children(counts, Listing(results, results.page, counts.total))
 
@@ -181,6 +182,7 @@ class Results:
     """Reads related tasks. Each page is a request, so that reading does not disturb the order.
 
     :param failed: the statuses that a wait has recorded, which a later retry must not change
+    :param only_failed: omits the other tasks, whose statuses could differ between replays
     """
 
     def __init__(
@@ -189,7 +191,9 @@ class Results:
         request: family_pb.ListTaskResultsRequest,
         types: ResultTypes,
         failed: dict[str, str],
+        only_failed: bool = False,
     ) -> None:
+        self._only_failed = only_failed
         self._replay, self._request, self._types, self._failed = replay, request, types, failed
         request.id, request.min_index = replay.run.assigned.task_id, replay.run.assigned.fence
 
@@ -204,7 +208,8 @@ class Results:
         request = family_pb.ListTaskResultsRequest(cursor=cursor)
         request.MergeFrom(self._request)
         page = await self._replay.run.read(lambda node: node.tasks.ListTaskResults, request)
-        return map(self._result_of, page.results), page.next_cursor
+        tasks = (one for one in page.results if not self._only_failed or one.id in self._failed)
+        return map(self._result_of, tasks), page.next_cursor
 
     def _result_of(self, task: family_pb.RelatedResult) -> TaskResult:
         """Runs lazily in the handler's thread, because restoring calls application code."""

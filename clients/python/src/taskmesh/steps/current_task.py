@@ -366,7 +366,8 @@ class CurrentTask:
         """Suspends the task until every task that it has submitted has finished.
 
         :param descendants: also wait for, count and list the children of children, at any depth
-        :param fail_fast: return as soon as a child is dead or cancelled. Not with `descendants`
+        :param fail_fast: return as soon as a child is dead or cancelled. If others are unfinished,
+            `results` lists only the failed ones. It cannot be combined with `descendants`
         """
         return block_on(self._wait_for_children(descendants, fail_fast, Mode.BLOCKING))
 

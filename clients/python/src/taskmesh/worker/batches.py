@@ -18,6 +18,8 @@ from .batch_call import BatchCall, log_batch_failure
 MAX_BATCHED_TASKS = 10_000
 #: The leader adds tasks until a batch's wait is over, and the last ones are then still in transit.
 TRANSIT_SECONDS = 0.05
+#: A batch that does not wait has its final size. A task is missing only if it has ended on the way.
+MISSING_SECONDS = 1.0
 
 
 class BatchAttempt(Attempt):
@@ -101,18 +103,20 @@ class Batches:
     """
 
     def __init__(self, types: Iterable[BatchType], on_ready: Callable[[Attempt], object]) -> None:
-        self._wait_seconds = {one.type: one.wait_ms / 1000 for one in types}
+        self._types = {one.type: one for one in types}
         self._on_ready = on_ready
         self._forming: dict[int, tuple[list[Attempt], asyncio.TimerHandle]] = {}
 
     def takes(self, attempt: Attempt) -> bool:
-        return attempt.assigned.type in self._wait_seconds
+        return attempt.assigned.type in self._types
 
     def add(self, attempt: Attempt) -> None:
         """A mesh below version 9 names no batch, so its tasks run alone."""
         batch, attempt.batch = attempt.assigned.batch, None
         if batch.id not in self._forming:
-            seconds = self._wait_seconds[attempt.assigned.type] + TRANSIT_SECONDS
+            declared = self._types[attempt.assigned.type]
+            is_open = declared.wait_ms > 0 and batch.size == declared.size
+            seconds = declared.wait_ms / 1000 + TRANSIT_SECONDS if is_open else MISSING_SECONDS
             timer = asyncio.get_running_loop().call_later(seconds, self._close, batch.id)
             self._forming[batch.id] = [], timer
         arrived, _ = self._forming[batch.id]
