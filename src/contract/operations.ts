@@ -78,6 +78,8 @@ export interface RpcRow extends OperationRow {
   readonly tryMs?: number;
   /** A call can read many records, so a node runs only a few at a time. */
   readonly scans?: true;
+  /** Release 0.6 does not know the call, so a client checks the mesh version first. */
+  readonly sinceVersion9?: true;
   /** Each message of this stream is a call of that operation, with its scoping and forwarding. */
   readonly carries?: UnaryName;
 }
@@ -111,7 +113,9 @@ const SETTINGS_CHANGE = {
   runsOn: "leader",
   changes: true,
   tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
+  sinceVersion9: true,
 } as const;
+const SETTINGS_READ = { right: "read", runsOn: "leader", sinceVersion9: true } as const;
 
 /** Operations that nodes serve, by RPC name. */
 export const RPCS = {
@@ -300,19 +304,16 @@ export const RPCS = {
     runsOn: "leader",
     changes: true,
   },
-  removeQueue: {
-    route: "DELETE /queues/:name",
-    scope: "queue",
-    ...SETTINGS_CHANGE,
+  removeQueue: {    route: "DELETE /queues/:name", scope: "queue", ...SETTINGS_CHANGE,
   },
-  listKeys: { route: "GET /keys", right: "read", scope: "custom", runsOn: "leader" },
-  getKey: { route: "GET /keys/:key", right: "read", scope: "custom", runsOn: "leader" },
+  listKeys: { route: "GET /keys", scope: "custom", ...SETTINGS_READ },
+  getKey: { route: "GET /keys/:key", scope: "custom", ...SETTINGS_READ },
   limitKey: { route: "PUT /keys/:key", scope: "custom", ...SETTINGS_CHANGE },
   pauseKey: { route: "POST /keys/:key/pause", scope: "custom", ...SETTINGS_CHANGE },
   resumeKey: { route: "POST /keys/:key/resume", scope: "custom", ...SETTINGS_CHANGE },
   removeKey: { route: "DELETE /keys/:key", scope: "custom", ...SETTINGS_CHANGE },
-  listLimits: { route: "GET /limits", right: "read", scope: "custom", runsOn: "leader" },
-  getLimit: { route: "GET /limits/:name", right: "read", scope: "limit", runsOn: "leader" },
+  listLimits: { route: "GET /limits", scope: "custom", ...SETTINGS_READ },
+  getLimit: { route: "GET /limits/:name", scope: "limit", ...SETTINGS_READ },
   setLimit: { route: "PUT /limits/:name", scope: "limit", ...SETTINGS_CHANGE },
   blockLimit: { route: "POST /limits/:name/block", scope: "limit", ...SETTINGS_CHANGE },
   deleteLimit: { route: "DELETE /limits/:name", scope: "limit", ...SETTINGS_CHANGE },

@@ -390,6 +390,7 @@ function version9FieldOf(name: UnaryName, request: object): string | undefined {
     request;
   if (ifRevision !== undefined) return "ifRevision";
   if (name === "previewTasks") return "preview";
+  if ((RPCS[name] as RpcRow).sinceVersion9 === true) return name;
   if (name === "putSchedule") return version9OptionOf([(request as RequestOf<typeof name>).task]);
   if (name === "syncSchedules")
     return version9OptionOf((request as RequestOf<typeof name>).schedules.map(({ task }) => task));

@@ -17,6 +17,7 @@ export function version9OptionOf(
 ): string | undefined {
   for (const task of tasks) {
     if (task?.onDead !== undefined) return "onDead";
+    if (task?.uses?.items[0] !== undefined) return "uses";
     if (task?.onParentFailure === OnParentFailure.CANCEL && task.parent !== "")
       return "onParentFailure";
   }

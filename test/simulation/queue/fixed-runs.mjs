@@ -11,6 +11,8 @@ export const SEEDS = [
   ...Array.from({ length: 5 }, (_, offset) => 54 + 6 * offset),
   // These have alerts, bound children and blocked keys.
   ...Array.from({ length: 4 }, (_, offset) => 104 + 6 * offset),
+  // These have tenants and named limits.
+  ...Array.from({ length: 5 }, (_, offset) => 105 + 6 * offset),
 ];
 
 /**

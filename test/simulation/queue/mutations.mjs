@@ -178,4 +178,14 @@ export const MUTATIONS = {
     "size + (changes[key] or 0) ~=",
     "tonumber(size) ~=",
   ],
+  "a new leader forgets what named limits have admitted": [
+    "controls/queue-gates.ts",
+    "restore(committed.limits.toSnapshot());",
+    "restore(committed.limits.toSnapshot().map((one) => ({ ...one, recent: [], rateWholeMs: 0 })));",
+  ],
+  "a resumed key is not read again": [
+    "pending/line.ts",
+    "this.unblock(key);\n    this.loader.handleLimitChange(this.#newestIndex);",
+    "this.unblock(key);",
+  ],
 };

@@ -9,6 +9,7 @@ import { DAMAGE_ACTIONS } from "./workload/damage.js";
 import { FAILURE_ACTIONS } from "./workload/failures.js";
 import { FULL_REDIS_ACTIONS } from "./workload/full-redis.js";
 import { KEYED_ACTIONS } from "./workload/keyed.js";
+import { LIMIT_ACTIONS } from "./workload/limits.js";
 import { RACE_ACTIONS } from "./workload/races.js";
 import { READ_ACTIONS } from "./workload/reads.js";
 import { SETTING_ACTIONS } from "./workload/settings.js";
@@ -41,6 +42,7 @@ export const ACTIONS: Actions = {
   ...JOURNAL_ACTIONS,
   ...KEYED_ACTIONS,
   ...FAILURE_ACTIONS,
+  ...LIMIT_ACTIONS,
 };
 const WORKLOADS = [
   TASK_ACTIONS,
@@ -77,6 +79,12 @@ function drawNames(random: Prng, workload: Actions): string[] {
       "drainFullRedis",
       name,
     ]);
+  if (workload === LIMIT_ACTIONS)
+    return draw(random, { ...TASK_ACTIONS, ...SHARED }, oneOf(random, 8, 16)).flatMap((name) => [
+      "submitLimited",
+      oneOf(random, ...Object.keys(workload)),
+      name,
+    ]);
   if (workload === SAGA_ACTIONS || workload === FAILURE_ACTIONS)
     return draw(random, { ...TASK_ACTIONS, ...SHARED }, oneOf(random, 8, 16, 24)).flatMap(
       (name) => [oneOf(random, ...Object.keys(workload)), name],
@@ -102,7 +110,9 @@ export function generateTrace(seed: number): Trace {
   // Half of the seeds with native tasks and workflows have failures with effects instead.
   const hasFailures = workload === WORKLOADS[2] && seed % 200 >= 100;
   const special = hasSagas ? sagas : hasKeys ? KEYED_ACTIONS : hasFailures && FAILURE_ACTIONS;
-  const names = drawNames(random, special || workload);
+  // Half of the mixed seeds have tenants and named limits instead.
+  const hasLimits = workload === MIXED && seed % 200 >= 100;
+  const names = drawNames(random, special || (hasLimits ? LIMIT_ACTIONS : workload));
   // The position keeps the seeds distinct, and with them the IDs that the steps generate.
   return {
     seed,

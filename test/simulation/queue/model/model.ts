@@ -168,6 +168,9 @@ export class Model {
       case "configureQueue":
         this.queues.configure(kind.value);
         return;
+      case "configureLimit":
+        this.queues.limits.configure(kind.value);
+        return;
       case "fireSchedule": {
         const occurrence = `${kind.value.name} ${kind.value.revision} ${kind.value.firedAtMs}`;
         check(

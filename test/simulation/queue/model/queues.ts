@@ -1,6 +1,7 @@
 // The reference model of what may start: pauses, concurrency, rates and the order of keys.
 import type { ConfigureQueueCommand } from "../../../../src/gen/mesh/v1/command.js";
 import type { QueueLimits, RateLimit } from "../../../../src/gen/mesh/v1/queue.js";
+import { type Certainty, exceedsSpacing, Limits, type Start } from "./limits.js";
 import type { Task, Tasks } from "./tasks.js";
 
 interface Queue {
@@ -8,13 +9,17 @@ interface Queue {
   limits?: QueueLimits;
   unorderedUntilIndex?: number;
   /** The starts since the limits were set. */
-  starts: { readonly task: Task; readonly atMs: number }[];
+  starts: (Start & { readonly hasOwnRate: boolean })[];
 }
 
 export class Queues {
   readonly #queues = new Map<string, Queue>();
 
-  constructor(readonly tasks: Tasks) {}
+  readonly limits: Limits;
+
+  constructor(readonly tasks: Tasks) {
+    this.limits = new Limits(tasks);
+  }
 
   configure({ name, paused, limits }: ConfigureQueueCommand): void {
     const queue = this.#queue(name);
@@ -31,18 +36,21 @@ export class Queues {
   }
 
   recordStart(task: Task): void {
-    this.#queue(task.definition.queue).starts.push({ task, atMs: this.tasks.nowMs });
+    const hasOwnRate = this.limits.overrideOf(task).rate !== undefined;
+    this.#queue(task.definition.queue).starts.push({ task, atMs: this.tasks.nowMs, hasOwnRate });
+    this.limits.recordStart(task);
   }
 
   /**
    * Why a task cannot start at `nowMs`. Some cases are unspecified, such as whether a retried task already blocks its
    * key. They count as obstacles only if `certainty` is "possible".
    */
-  obstacle(task: Task, nowMs: number, certainty: "certain" | "possible"): string | undefined {
+  obstacle(task: Task, nowMs: number, certainty: Certainty): string | undefined {
     const { queue, concurrencyKey: key } = task.definition;
     const { isPaused, limits, starts } = this.#queue(queue);
     if (isPaused) return "its queue is paused";
-    if (limits === undefined) return undefined;
+    const obstacle = this.limits.obstacle(task, nowMs, certainty);
+    if (obstacle !== undefined || limits === undefined) return obstacle;
     const inQueue = ({ definition }: Task): boolean => definition.queue === queue;
     const hasKey = (other: Task): boolean =>
       inQueue(other) && other.definition.concurrencyKey === key;
@@ -53,19 +61,16 @@ export class Queues {
     ): boolean => {
       const running = this.tasks.where((other) => covers(other) && other.status === "running");
       if (concurrency > 0 && running.length >= concurrency) return true;
-      const times = starts.filter((start) => covers(start.task)).map(({ atMs }) => atMs);
-      if (rate === undefined) return false;
-      if (certainty === "possible") return (times.at(-1) ?? 0) + rate.perMs >= nowMs;
-      // The clock counts whole milliseconds, so a window includes its last one.
-      return times.some(
-        (atMs, at) =>
-          times.length + 1 - at >= rate.burst + ((nowMs - atMs + 1) * rate.count) / rate.perMs,
+      const counted = starts.filter(
+        (start) => covers(start.task) && !(covers === hasKey && start.hasOwnRate),
       );
+      return rate !== undefined && exceedsSpacing(rate, counted, nowMs, certainty);
     };
     if (isFull(inQueue, limits.concurrency, limits.rate)) return "its queue is at a limit";
     if (key === undefined || limits.perKey === undefined) return undefined;
     const { ordered, concurrency, rate } = limits.perKey;
-    if (isFull(hasKey, ordered ? 1 : concurrency, rate)) return "its key is at a limit";
+    const own = this.limits.overrideOf(task);
+    if (isFull(hasKey, ordered ? 1 : own.concurrency || concurrency, own.rate ? undefined : rate)) return "its key is at a limit";
     const blocks = (other: Task): boolean =>
       other === task || certainty === "possible" || !(other.wasRetried || other.children.size > 0);
     const [head] = this.tasks.where(
