@@ -16,6 +16,8 @@ interface Options extends OutputOptions {
   readonly keys: number;
   readonly tasksPerKey: number;
   readonly ordered?: boolean;
+  readonly settings: number;
+  readonly rate?: number;
   readonly backlog: number;
   readonly rounds: number;
 }
@@ -30,8 +32,10 @@ type Submission = Parameters<Client["submitMany"]>[0][number];
 
 const WITH_KEYS = "keys";
 const WITHOUT_KEYS = "no keys";
+const WITH_SETTINGS = "keys with settings";
 const BATCH = 1_000;
 const PRODUCERS = 4;
+const SETTINGS_IN_FLIGHT = 200;
 const WARM_UP_TASKS = 10_000;
 const KEY_CONCURRENCY = 10;
 /** Long enough that the backlog hardly shrinks while it is measured. */
@@ -41,7 +45,8 @@ const TIMEOUT_MS = 60_000;
 const METHOD = `
   For throughput, no-op tasks fill a paused queue, and the nodes then drain it. Tasks with keys and
   a per-key limit take turns with tasks without keys, on one mesh and after a warm-up of
-  ${WARM_UP_MS.mesh / 1_000} s.
+  ${WARM_UP_MS.mesh / 1_000} s. With --settings, that many keys get their own concurrency and weight,
+  and tasks of those keys take turns with tasks of other keys.
 
   For fairness, one key has a backlog of ${BACKLOG_TASK.data.ms} ms tasks on the same mesh. The wait
   of a task with a new key is timed from its submission, with a per-key limit. Without a limit, it
@@ -59,6 +64,17 @@ const command = benchmark("keys", METHOD)
   .option("--tasks-per-key <count>", "tasks per key", integerParser("--tasks-per-key", 1, 1e6), 1)
   .option("--ordered", `use ordered keys instead of a concurrency of ${KEY_CONCURRENCY} per key`)
   .option(
+    "--settings <count>",
+    "keys with their own settings",
+    integerParser("--settings", 0, 5e5),
+    0,
+  )
+  .option(
+    "--rate <count>",
+    "also gives those keys this rate per second",
+    integerParser("--rate", 1, 1e6),
+  )
+  .option(
     "--backlog <count>",
     "tasks ahead of a new key; 0 skips it",
     integerParser("--backlog", 0, 1e7),
@@ -70,7 +86,7 @@ await run(command);
 
 async function measure(options: Options): Promise<void> {
   requireProc();
-  const results = new Results("Concurrency keys", [WITH_KEYS, WITHOUT_KEYS]);
+  const results = new Results("Concurrency keys", casesOf(options));
   const system = await Taskmesh.start({ workers: 3, concurrency: 50, redisSync: "everysec" });
   let client: Client | undefined;
   try {
@@ -93,10 +109,14 @@ async function measureThroughput(harness: Harness, options: Options): Promise<vo
   const tasks = keys * tasksPerKey;
   const workload = `${tasks.toLocaleString("en")} tasks, ${keys.toLocaleString("en")} keys`;
   const fillAndDrain = async (name: string, count: number) => {
-    await client.queues.limit(QUEUE, { perKey: name === WITH_KEYS ? keyLimitOf(options) : null });
+    await client.queues.limit(QUEUE, {
+      perKey: name === WITHOUT_KEYS ? null : keyLimitOf(options),
+    });
     const startMs = performance.now();
     await fill(harness, count, (index) =>
-      name === WITH_KEYS ? { ...NOOP_TASK, concurrencyKey: `tenant-${index % keys}` } : NOOP_TASK,
+      name === WITHOUT_KEYS
+        ? NOOP_TASK
+        : { ...NOOP_TASK, concurrencyKey: keyAt(name, index % keys) },
     );
     const filledMs = performance.now();
     await system.resume();
@@ -104,13 +124,13 @@ async function measureThroughput(harness: Harness, options: Options): Promise<vo
     const endMs = performance.now();
     return { drainMs: endMs - filledMs, totalMs: endMs - startMs };
   };
+  await limitKeys(client, options);
   await repeatFor(WARM_UP_MS.mesh, async () => {
-    for (const name of [WITH_KEYS, WITHOUT_KEYS])
-      await fillAndDrain(name, Math.min(tasks, WARM_UP_TASKS));
+    for (const name of casesOf(options)) await fillAndDrain(name, Math.min(tasks, WARM_UP_TASKS));
   });
   for (let round = 0; round < rounds; round += 1) {
     print(`${workload}: round ${round + 1}`);
-    for (const name of round % 2 === 0 ? [WITH_KEYS, WITHOUT_KEYS] : [WITHOUT_KEYS, WITH_KEYS]) {
+    for (const name of round % 2 === 0 ? casesOf(options) : casesOf(options).reverse()) {
       const { drainMs, totalMs } = await fillAndDrain(name, tasks);
       results.add(name, workload, "drained per s", (1_000 * tasks) / drainMs);
       results.add(name, workload, "submitted and drained per s", (1_000 * tasks) / totalMs);
@@ -162,6 +182,30 @@ async function measureFairness(harness: Harness, options: Options): Promise<void
     }
   }
   recordMemory(harness, workload);
+}
+
+function casesOf({ settings }: Options): string[] {
+  return settings > 0 ? [WITH_SETTINGS, WITH_KEYS] : [WITH_KEYS, WITHOUT_KEYS];
+}
+
+function keyAt(name: string, index: number): string {
+  return `${name === WITH_SETTINGS ? "custom" : "tenant"}-${index}`;
+}
+
+async function limitKeys(client: Client, { settings, rate: count }: Options): Promise<void> {
+  const rate = count === undefined ? undefined : { count, perMs: 1_000 };
+  const startMs = performance.now();
+  let next = 0;
+  const limitNext = async (): Promise<void> => {
+    while (next < settings) {
+      const index = next++;
+      const limits = { queue: QUEUE, concurrency: 30, weight: 1 + (index % 4), rate };
+      await client.keys.limit(keyAt(WITH_SETTINGS, index), limits);
+    }
+  };
+  await Promise.all(Array.from({ length: SETTINGS_IN_FLIGHT }, limitNext));
+  const seconds = (performance.now() - startMs) / 1_000;
+  if (settings > 0) print(`${settings} keys got their settings in ${seconds.toFixed(1)} s`);
 }
 
 function keyLimitOf({ ordered }: Options): { ordered: true } | { concurrency: number } {

@@ -3,6 +3,7 @@ import type { SubmitTaskResult, SubmitTasksRequest } from "../../src/gen/mesh/v1
 import type { Task, TaskDefinition } from "../../src/gen/mesh/v1/task.js";
 import { problemFrom } from "../../src/rpc/transport/status.js";
 import { FlowController } from "../../src/queue/leader/requests/flow-controller.js";
+import { QueueTable } from "../../src/queue/state/queue-table.js";
 import { Submissions } from "../../src/queue/leader/requests/submissions.js";
 import { Verdicts } from "../../src/queue/leader/redis-pipeline/verdicts.js";
 import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
@@ -51,6 +52,7 @@ export function submissionsLeader(eagerType: string): {
     new Map(keys.flatMap((key) => [[key, idOf(key)]] as const).filter(isFound));
 
   return new Submissions({
+    queues: new QueueTable(),
     ...{ table, definitions, verdicts, now: () => NOW_MS, version: () => SUPPORTED_VERSION },
     proposer: {
       isClosed: false,

@@ -16,7 +16,7 @@ import type {
   SetLimitRequest,
 } from "../../gen/mesh/v1/limit.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
-import type { LimitUses } from "../../gen/mesh/v1/task.js";
+import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
 import { ALL_QUEUES, type LimitTable, NO_LIMIT } from "../state/limit-table.js";
 import type { OperationLog } from "../state/operation-table.js";
 import type { QueueTable } from "../state/queue-table.js";
@@ -137,17 +137,21 @@ export function limitNotFound(name: string): QueueError {
 }
 
 /**
- * Rejects a task that names an unknown limit, which would let it run unlimited, or that can never fit.
- * @throws QueueError "invalid_field"
+ * Rejects a task or alert that names an unknown limit, which would let it run unlimited, or that can never fit. Limits
+ * change, so only a new task is checked: a resend must find the task that was accepted.
  */
-export function checkUses({ named }: Pick<LimitTable, "named">, uses: LimitUses): void {
-  for (const { name, amount } of uses.items) {
+export function usesErrorOf(limits: LimitTable, task: TaskDefinition): QueueError | undefined {
+  for (const { name, amount } of task.uses?.items ?? []) {
     const field = `uses.${name}`;
-    requireThat(named.has(name), field, "is not a named limit: set the limit before you use it");
-    const { count = Infinity, perMs = 0 } = named.get(name)?.limit.rate ?? {};
-    const rule = `can never fit into the limit's rate of ${count} per ${perMs} ms: split the task, or raise the rate`;
-    requireThat(amount <= count, field, rule);
+    const error = (rule: string): QueueError =>
+      new QueueError("invalid_field", `${field} ${rule}`, { field });
+    const limit = limits.named.get(name)?.limit;
+    if (limit === undefined) return error("is not a named limit: set the limit before you use it");
+    if (limit.rate === undefined || amount <= limit.rate.count) continue;
+    const rate = `${limit.rate.count} per ${limit.rate.perMs} ms`;
+    return error(`can never fit into the rate of ${rate}: split the task, or raise the rate`);
   }
+  return task.alert && usesErrorOf(limits, task.alert);
 }
 
 /** @throws QueueError "invalid_field" */

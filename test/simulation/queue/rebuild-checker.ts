@@ -10,9 +10,9 @@ import { type Mesh, NEVER_ABORTED } from "./mesh.js";
 import { checkEqual, checkSameText, Violation } from "./violation.js";
 import { pairsOf } from "../../../src/queue/redis/keyspace.js";
 
-/** Snapshots omit the event stream, the names of empty queues, and the bookkeeping of dumps and scrubs. */
-const NOT_REPLICATED = /^(applied|events|large-events|queues|ledger.*|dump.*)$/;
-const UNGUARDED = /^(applied|backlog:applied|events|large-events|ledger|dump.*)$/;
+/** Snapshots omit the event stream, the loss of live output, the names of empty queues, and the bookkeeping of dumps and scrubs. */
+const NOT_REPLICATED = /^(applied|events|large-events|streams-lost|queues|ledger.*|dump.*)$/;
+const UNGUARDED = /^(applied|backlog:applied|events|large-events|streams-lost|ledger|dump.*)$/;
 
 const READ_ALL = `
 local all = {}

@@ -22,6 +22,8 @@ import {
   type LookupResult,
   readGroups,
 } from "./deduplicator.js";
+import { usesErrorOf } from "../../controls/limit-controls.js";
+import type { QueueTable } from "../../state/queue-table.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import type { WholeSubmit } from "../scheduler/outgoing-commands.js";
 import { SimilarTasks, type SubmissionResponses } from "./submission-responses.js";
@@ -37,6 +39,7 @@ export interface AtomicBatchesParts extends Pick<
   "definitions" | "progress" | "now"
 > {
   readonly proposer: Pick<EntryProposer, "isClosed" | "lastExpiry" | "lastIndex">;
+  readonly queues: Pick<QueueTable, "limits">;
   readonly deduplicator: Deduplicator;
   readonly responses: SubmissionResponses;
   /** Registers the tasks as in flight, and commits them in one entry. */
@@ -285,7 +288,9 @@ export class AtomicBatches {
             return dependency === undefined ? id : dependencyId(item, dependency, existing);
           });
           const task = ids.length === 0 ? item : { ...item, after: [...new Set(ids)] };
-          const rejection = this.#parts.deduplicator.rejectionOf(task, lookup, verifiedIds);
+          const rejection =
+            usesErrorOf(this.#parts.queues.limits, task) ??
+            this.#parts.deduplicator.rejectionOf(task, lookup, verifiedIds);
           if (rejection !== undefined) throw rejection;
           tasks.push(task);
         } catch (error) {

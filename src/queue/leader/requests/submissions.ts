@@ -13,7 +13,7 @@ import type { Writer } from "../../../gen/mesh/v1/writer.js";
 import { attemptFinishedError, expiredError, QueueError } from "../../../contract/errors.js";
 import { approximateTaskBytes, ITEM_CREDIT_BYTES } from "../../../contract/input/request-limits.js";
 import { WRITER_FIELD } from "../../../contract/worker-protocol.js";
-import { checkUses } from "../../controls/limit-controls.js";
+import { usesErrorOf } from "../../controls/limit-controls.js";
 import type { QueueTable } from "../../state/queue-table.js";
 import { isRedisFailure } from "../../redis/errors.js";
 import {
@@ -334,7 +334,10 @@ export class Submissions {
    */
   async define(submitted: SubmitTaskRequest): Promise<TaskDefinition> {
     await this.#parts.types.waitForWorkers([submitted]);
-    return this.#define(submitted, this.#parts.now());
+    const definition = this.#define(submitted, this.#parts.now());
+    const error = usesErrorOf(this.#parts.queues.limits, definition);
+    if (error !== undefined) throw error;
+    return definition;
   }
 
   get bindsDefaultsLate(): boolean {
@@ -399,8 +402,7 @@ export class Submissions {
   }
 
   #requireKnown(request: SubmitTaskRequest, task: TaskDefinition, field: string): void {
-    const { types, queues } = this.#parts;
-    if (task.uses !== undefined) checkUses(queues.limits, task.uses);
+    const { types } = this.#parts;
     if (request.acceptsUnknownType === true || types.accepts(task.type, task.queue, task.requires))
       return;
     throw new QueueError("unknown_type", types.rejectionMessage(task.type), { field });
@@ -420,6 +422,7 @@ export class Submissions {
       const rejection =
         item.existing === undefined
           ? (endedAttemptError(this.#parts, call.request.items[item.position]) ??
+            usesErrorOf(this.#parts.queues.limits, definition) ??
             this.#lookupRejectionOf(item, lookup, call) ??
             this.#memoryRejectionOf(item, call))
           : undefined;

@@ -38,7 +38,8 @@ export function exceedsSpacing(
 }
 
 function amountOf({ definition }: Task, { id }: Scope): number {
-  if (id.name !== "") return definition.uses?.items.find(({ name }) => name === id.name)?.amount ?? 0;
+  if (id.name !== "")
+    return definition.uses?.items.find(({ name }) => name === id.name)?.amount ?? 0;
   return Number(definition.concurrencyKey === id.key && ["", definition.queue].includes(id.queue));
 }
 
@@ -70,13 +71,16 @@ export class Limits {
   /** The settings that replace those for every key of the task's queue. */
   overrideOf({ definition }: Task): Partial<Limit> {
     const { queue, concurrencyKey } = definition;
-    return this.#scopes.find(({ id }) => id.key === concurrencyKey && id.queue === queue)?.limit ?? {};
+    return (
+      this.#scopes.find(({ id }) => id.key === concurrencyKey && id.queue === queue)?.limit ?? {}
+    );
   }
 
   recordStart(task: Task): void {
     const atMs = this.tasks.nowMs;
     if (task.definition.uses !== undefined) this.#lastUseMs = atMs;
-    for (const scope of this.#scopes) if (amountOf(task, scope) > 0) scope.starts.push({ task, atMs });
+    for (const scope of this.#scopes)
+      if (amountOf(task, scope) > 0) scope.starts.push({ task, atMs });
   }
 
   obstacle(task: Task, nowMs: number, certainty: Certainty): string | undefined {

@@ -70,7 +70,8 @@ export class Queues {
     if (key === undefined || limits.perKey === undefined) return undefined;
     const { ordered, concurrency, rate } = limits.perKey;
     const own = this.limits.overrideOf(task);
-    if (isFull(hasKey, ordered ? 1 : own.concurrency || concurrency, own.rate ? undefined : rate)) return "its key is at a limit";
+    if (isFull(hasKey, ordered ? 1 : own.concurrency || concurrency, own.rate ? undefined : rate))
+      return "its key is at a limit";
     const blocks = (other: Task): boolean =>
       other === task || certainty === "possible" || !(other.wasRetried || other.children.size > 0);
     const [head] = this.tasks.where(

@@ -15,7 +15,12 @@ function setLimit({ client }: World, random: Prng, name: string): Promise<unknow
   const limit: Limit = {
     ...NO_LIMIT,
     concurrency: oneOf(random, 0, 1, 2),
-    rate: maybe(random, 0.7, { count: 10, perMs: 100, burst: 1 }, { count: 6, perMs: 200, burst: 6 }),
+    rate: maybe(
+      random,
+      0.7,
+      { count: 10, perMs: 100, burst: 1 },
+      { count: 6, perMs: 200, burst: 6 },
+    ),
   };
   return client.operate(({ leader }, operation) =>
     leader.limits.set({ name, limit, only: "concurrency,rate", operation }),

@@ -8,6 +8,7 @@ import type {
   SubmitTaskResult,
 } from "../../../../src/gen/mesh/v1/task_service.js";
 import { AssignmentTable } from "../../../../src/queue/state/assignment-table.js";
+import { QueueTable } from "../../../../src/queue/state/queue-table.js";
 import { Verdicts } from "../../../../src/queue/leader/redis-pipeline/verdicts.js";
 import { DefinitionCache } from "../../../../src/queue/state/definition-cache.js";
 import { QueueError } from "../../../../src/contract/errors.js";
@@ -46,6 +47,7 @@ function createFixture() {
   const failProposals: (() => void)[] = [];
   let isClosed = false;
   const submissions = new Submissions({
+    queues: new QueueTable(),
     version: () => SUPPORTED_VERSION,
     proposer: {
       get isClosed() {
