@@ -26,18 +26,20 @@ export function TaskOutput({ task }: { readonly task: TaskJson }) {
   }, [parts]);
   if (parts.every(({ text }) => text === "")) return null;
   return (
-    <Section title="Output">
-      <pre
-        class="json output"
-        tabIndex={0}
-        ref={box}
-        onScroll={({ currentTarget: { scrollHeight, scrollTop, clientHeight } }) => {
-          isAtEnd.current = scrollHeight - scrollTop - clientHeight < 2;
-        }}
-      >
-        {parts.map(({ note, text }) => [note && <span class="aside">{note}</span>, text])}
-      </pre>
-    </Section>
+    <div class="parts">
+      <Section title="Output">
+        <pre
+          class="output"
+          tabIndex={0}
+          ref={box}
+          onScroll={({ currentTarget: { scrollHeight, scrollTop, clientHeight } }) => {
+            isAtEnd.current = scrollHeight - scrollTop - clientHeight < 2;
+          }}
+        >
+          {parts.map(({ note, text }) => [note && <span class="aside">{note}</span>, text])}
+        </pre>
+      </Section>
+    </div>
   );
 }
 

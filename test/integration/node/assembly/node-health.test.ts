@@ -16,6 +16,7 @@ const { SERVING, NOT_SERVING } = ServingStatus;
 const CLIENT_SERVICES = [
   "",
   "mesh.v1.TaskService",
+  "mesh.v1.StreamService",
   "mesh.v1.ScheduleService",
   "mesh.v1.QueueService",
   "mesh.v1.ExternalWorkerService",
