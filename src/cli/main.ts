@@ -50,6 +50,7 @@ import { raftLogCommand } from "./commands/cluster/raft-log.js";
 import { exemptLoopback } from "./connect/proxy-exemptions.js";
 import { runPythonWorker } from "./commands/cluster/python-worker.js";
 import { scenarioCommand } from "./scenario/command.js";
+import { keyCommand, limitCommand } from "./commands/tasks/limits.js";
 import { queueCommand, queuesCommand } from "./commands/tasks/queues.js";
 import { scheduleCommand, schedulesCommand } from "./commands/tasks/schedules.js";
 import { attentionCommand, statusCommand, workersCommand } from "./commands/cluster/status.js";
@@ -124,9 +125,11 @@ export function program(): Command {
       eventsCommand(),
       historyCommand(),
     ],
-    "Queues and schedules": [
+    "Queues, limits and schedules": [
       queuesCommand(),
       queueCommand(),
+      keyCommand(),
+      limitCommand(),
       schedulesCommand(),
       scheduleCommand(),
       jobSchedulersCommand(),

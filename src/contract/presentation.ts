@@ -1,4 +1,5 @@
 // Rules for what the CLI, the dashboard and error messages show. This module must run in a browser.
+import type { KeyJson } from "./resources/limit.js";
 import type { AttemptJson, TaskJson } from "./resources/task.js";
 import type { STOPPED_ERROR } from "./workflow/journal.js";
 
@@ -91,4 +92,14 @@ export function datePrefix(atMs: number, nowMs = Date.now()): string {
 /** Makes text one argument of a shell command. */
 export function shellQuote(text: string): string {
   return `'${text.replaceAll("'", String.raw`'\''`)}'`;
+}
+
+/** A key's settings in one queue, or for all queues together if `queue` is null. */
+export type KeyRow = Omit<KeyJson, "queues"> & { readonly queue: string | null };
+
+/** The row for all queues is omitted if only the others have settings. */
+export function keyRowsOf({ queues, ...total }: KeyJson): KeyRow[] {
+  const rows = queues.map((settings) => ({ ...settings, key: total.key }));
+  const hasSettings = total.paused || (total.concurrency ?? total.rate ?? total.weight) !== null;
+  return hasSettings || rows.length === 0 ? [{ ...total, queue: null }, ...rows] : rows;
 }

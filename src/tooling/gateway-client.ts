@@ -64,7 +64,7 @@ async function call<Body>(gateway: Gateway, path: string, options: CallOptions):
     const response = await send(gateway, path, options, timeout.signal);
     const isAccepted = response.ok || options.accept?.includes(response.status) === true;
     if (!isAccepted) throw await gatewayProblem(response);
-    const body = parseObject(await response.text());
+    const body = response.status === 204 ? {} : parseObject(await response.text());
     if (body === undefined) throw new ExitError(`${gateway.url}${path} did not return JSON`);
     return body as Body;
   } finally {

@@ -1,9 +1,12 @@
 // Completion values, either fixed or fetched from the gateway.
 import { setTimeout as sleep } from "node:timers/promises";
 import type { WorkerJson, WorkersJson } from "../../contract/resources/cluster.js";
-import type { QueueJson } from "../../contract/resources/queue.js";
-import type { QueuePage, SchedulePage, TaskPage } from "../../contract/resources/responses.js";
-import type { ScheduleJson } from "../../contract/resources/schedule.js";
+import type {
+  LimitList,
+  QueuePage,
+  SchedulePage,
+  TaskPage,
+} from "../../contract/resources/responses.js";
 import { type TaskJson, WAIT_REASONS } from "../../contract/resources/task.js";
 import { gatewayOf } from "../context.js";
 import { connectionStringFor } from "../connect/named-mesh.js";
@@ -65,10 +68,12 @@ const nodeFieldSource =
   };
 
 const nameSource =
-  (resource: "queues" | "schedules"): Source =>
+  (resource: "queues" | "schedules" | "limits"): Source =>
   async (gateway) =>
-    objectsOf<QueueJson | ScheduleJson>(
-      (await gateway().call<Partial<QueuePage & SchedulePage>>(`/${resource}`))[resource],
+    objectsOf<{ readonly name: string }>(
+      (await gateway().call<Partial<QueuePage & SchedulePage & LimitList>>(`/${resource}`))[
+        resource
+      ],
     ).flatMap(({ name }) => safeCandidate(name));
 
 const fetchRecentTasks = async (gateway: Gateway): Promise<readonly TaskJson[]> =>
@@ -105,6 +110,7 @@ const SOURCES: Readonly<Record<string, Source>> = {
   labels: nodeFieldSource("labels"),
   queue: nameSource("queues"),
   schedule: nameSource("schedules"),
+  "limit-name": nameSource("limits"),
   id: taskSource,
   ids: taskSource,
   "concurrency-key": keySource((task) => task.concurrencyKey),

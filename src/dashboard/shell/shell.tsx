@@ -19,6 +19,7 @@ import { shownSnapshot } from "../state/store.js";
 import { cycleTheme, theme } from "../state/theme.js";
 import { DeadLetters } from "../views/dead-letters/dead-letters.js";
 import { HealthView } from "../views/health/health.js";
+import { Limits } from "../views/limits/limits.js";
 import { MeshView } from "../views/mesh/mesh.js";
 import { Overview } from "../views/overview/overview.js";
 import { Queues } from "../views/queues/queues.js";
@@ -50,6 +51,7 @@ const VIEWS: readonly View[] = [
   { name: "mesh", title: "Mesh", key: "m", component: MeshView },
   { name: "tasks", title: "Tasks", key: "t", component: Tasks },
   { name: "queues", title: "Queues", key: "q", component: Queues },
+  { name: "limits", title: "Limits", key: "l", component: Limits },
   { name: "schedules", title: "Schedules", key: "s", component: Schedules },
   { name: "workers", title: "Workers", key: "w", component: Workers },
   { name: "dead-letters", title: "Dead letters", key: "d", component: DeadLetters },

@@ -15,6 +15,7 @@ const VIEWS = [
   "mesh/n2?learn=pre-vote",
   "tasks",
   "queues?from=5m",
+  "limits?key=acme",
   "schedules/backup",
   "workers/n1",
   "dead-letters",
@@ -86,6 +87,12 @@ async function createSampleData(mesh: MeshProcess): Promise<void> {
   const { http } = mesh;
   await http.expectOk("POST", "/cluster/transfer");
   await stageIncidents(mesh);
+  await http.expectOk("PUT", "/limits/llm", {
+    concurrency: 200,
+    rate: { count: 1_200_000, perMs: 60_000 },
+  });
+  await http.expectOk("PUT", "/keys/acme", { queue: "reports", concurrency: 30, weight: 4 });
+  await http.expectOk("POST", "/keys/initech/pause");
   const tasks = [
     ...Array.from({ length: 40 }, (_, at) => ({ type: "process", data: `letter ${at}` })),
     ...Array.from({ length: 12 }, () => ({

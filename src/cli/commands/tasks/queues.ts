@@ -8,7 +8,6 @@ import {
   callGateway,
   clientCommand,
   type ClientOptions,
-  durationParser,
   gatewayOf,
   printPage,
   type PageOptions,
@@ -19,11 +18,7 @@ import { printOutput } from "../../terminal/output.js";
 import { type Column, table } from "../../terminal/table.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
 import { valueAt } from "../../../contract/presentation.js";
-
-interface Rate {
-  readonly count: number;
-  readonly perMs: number;
-}
+import { parseRate, type Rate, rateText } from "./rates.js";
 
 interface QueueOptions extends ClientOptions {
   readonly concurrency?: number;
@@ -44,7 +39,7 @@ interface QueueOptions extends ClientOptions {
   readonly clear?: readonly LimitOption[];
 }
 
-const ACTIONS = ["show", "pause", "resume", "update", "set"] as const;
+const ACTIONS = ["show", "pause", "resume", "update", "set", "remove"] as const;
 type Action = (typeof ACTIONS)[number];
 /** Where each option's limit is in a queue's JSON. */
 const LIMIT_OF_OPTION = {
@@ -83,12 +78,12 @@ export function queuesCommand(): Command {
 }
 
 export function queueCommand(): Command {
-  return clientCommand("queue", "show, pause or resume a queue, or change its limits")
+  return clientCommand("queue", "show, pause, resume or remove a queue, or change its limits")
     .addArgument(new Argument("<action>", "action to perform").choices(ACTIONS))
     .argument("<queue>", "queue name")
     .integer("--concurrency <count>", "maximum concurrent tasks across the mesh", 1, 1_000_000)
     .option("--rate <count/time>", "rate limit on task starts, such as 10/s or 100/min", (text) =>
-      rate("--rate", text),
+      parseRate("--rate", text),
     )
     .integer(
       "--burst <count>",
@@ -103,7 +98,9 @@ export function queueCommand(): Command {
       1,
       1_000_000,
     )
-    .option("--key-rate <count/time>", "rate limit per key", (text) => rate("--key-rate", text))
+    .option("--key-rate <count/time>", "rate limit per key", (text) =>
+      parseRate("--key-rate", text),
+    )
     .integer("--key-burst <count>", "with --key-rate: maximum burst per key", 1, 1_000_000)
     .option("--key-ordered", "run each key's tasks one at a time, in submission order")
     .option("--clear-key-limits", "remove the per-key limits")
@@ -129,7 +126,7 @@ export function queueCommand(): Command {
     .choice("--clear <limits...>", "remove these limits", Object.keys(LIMIT_OF_OPTION))
     .addHelpText(
       "after",
-      "\nset and update are the same: they change the limits that you specify, and keep\nthe others. The --keep options apply to tasks that are submitted later.",
+      "\nset and update are the same: they change the limits that you specify, and keep\nthe others. The --keep options apply to tasks that are submitted later.\nOnly a queue without tasks and schedules can be removed.",
     )
     .action(queue);
 }
@@ -149,7 +146,8 @@ async function queue(action: Action, name: string, options: QueueOptions): Promi
     gatewayOf(options),
     ...requestOf(action, path, options),
   );
-  printOutput(options, response, () => queueTable([response]));
+  if (action === "remove") printOutput(options, { name }, () => [`${textOf(name)} is removed`]);
+  else printOutput(options, response, () => queueTable([response]));
 }
 
 function requestOf(
@@ -186,6 +184,8 @@ function requestOf(
   switch (action) {
     case "show":
       return [path];
+    case "remove":
+      return [path, { method: "DELETE" }];
     case "pause":
     case "resume":
       return [`${path}/${action}`, { method: "POST" }];
@@ -251,10 +251,6 @@ function perKeyText({ ordered, concurrency, rate }: NonNullable<QueueJson["perKe
   return limits.filter(Boolean).join(", ");
 }
 
-function rateText({ count, perMs }: Rate): string {
-  return `${textOf(count)}/${periodText(perMs)}`;
-}
-
 function queueRow(queueJson: QueueJson): string[] {
   const { scheduled, pending, running, completed, dead, cancelled } = queueJson.counts ?? {};
   return [
@@ -265,29 +261,4 @@ function queueRow(queueJson: QueueJson): string[] {
     queueJson.rate ? rateText(queueJson.rate) : "",
     textOf(queueJson.weight),
   ];
-}
-
-/** Formats a period as `--rate` accepts it: "1s", "1m", "1500ms". */
-function periodText(perMs: number): string {
-  for (const [unitMs, unit] of [
-    [3_600_000, "h"],
-    [60_000, "m"],
-    [1_000, "s"],
-  ] as const) {
-    if (perMs % unitMs === 0) return `${perMs / unitMs}${unit}`;
-  }
-  return `${perMs}ms`;
-}
-
-function rate(flag: string, text: string): Rate {
-  const [count = "", time = "", ...rest] = text.split("/").map((part) => part.trim());
-  const hasValidCount = /^\d+$/.test(count) && Number(count) >= 1 && rest.length === 0;
-  if (!hasValidCount || time === "") {
-    throw usageError(`${flag} ${text}: expected a rate such as 10/1s`);
-  }
-  // "10/s" is 10/1s.
-  return {
-    count: Number(count),
-    perMs: durationParser(flag)(/^\d/.test(time) ? time : `1${time}`),
-  };
 }

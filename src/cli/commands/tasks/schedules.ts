@@ -32,7 +32,7 @@ import {
   printOutput,
 } from "../../terminal/output.js";
 import { type Column, table, relativeTime } from "../../terminal/table.js";
-import { parseData } from "./submit.js";
+import { parseData, parseUses, USES_HELP } from "./submit.js";
 import { taskDetails } from "./task-view.js";
 
 interface ListOptions extends PageOptions {
@@ -53,6 +53,8 @@ interface ScheduleOptions extends ClientOptions {
   readonly data?: string;
   readonly queue?: string;
   readonly concurrencyKey?: string;
+  readonly uses?: Readonly<Record<string, number>> | false;
+  readonly onDead?: string | false;
   readonly skipMissed?: boolean;
   readonly paused?: boolean;
   readonly replace?: boolean;
@@ -73,6 +75,8 @@ const SETTINGS = [
   "data",
   "queue",
   "concurrencyKey",
+  "uses",
+  "onDead",
   "skipMissed",
   "paused",
   "replace",
@@ -135,6 +139,10 @@ export function scheduleCommand(): Command {
     .option("--data <data>", "task data as JSON; anything else is sent as a string")
     .option("--queue <name>", "task queue")
     .option("--concurrency-key <key>", "task concurrency key")
+    .option("--uses <name=amount>", USES_HELP, parseUses)
+    .option("--no-uses", "use no named limit")
+    .option("--on-dead <type>", "type of a task to submit if one of its tasks dies")
+    .option("--no-on-dead", "submit no such task")
     .option("--skip-missed", "skip runs that were missed by more than a minute")
     .option("--no-skip-missed", "submit one task for all missed runs (default)")
     .option("--paused", "define the schedule as paused, until it is resumed or replaced")
@@ -273,7 +281,8 @@ async function edit(
       replace === true ? "--replace needs a whole schedule" : "the schedule does not exist";
     throw usageError(`${problem}: specify --type, and --cron or --every`);
   }
-  const changes = Object.entries({ type, queue, concurrencyKey, data }).filter(
+  const [uses, onDead] = [fieldUpdate(options.uses), fieldUpdate(options.onDead)];
+  const changes = Object.entries({ type, queue, concurrencyKey, uses, onDead, data }).filter(
     ([, value]) => value !== undefined,
   );
   const body = {

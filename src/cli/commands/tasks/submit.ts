@@ -33,6 +33,8 @@ interface SubmitOptions extends ClientOptions {
   readonly keepCompleted?: number;
   readonly keepDead?: number;
   readonly concurrencyKey?: string;
+  readonly uses?: Readonly<Record<string, number>>;
+  readonly onDead?: string;
   readonly after?: readonly string[];
   readonly onDependencyFailure?: string;
   readonly metadata?: Readonly<Record<string, string>>;
@@ -43,6 +45,8 @@ const TERMINAL_STATUSES = ["completed", "dead", "cancelled"];
 const DEFAULT_WAIT_MS = 60_000;
 /** Maximum wait per call. Longer waits use several calls. */
 const MAX_WAIT_PER_CALL_MS = 10_000;
+
+export const USES_HELP = "amount that each start takes from a named limit (repeatable)";
 
 export function submitCommand(): Command {
   return clientCommand("submit", "submit a task")
@@ -80,6 +84,8 @@ export function submitCommand(): Command {
     .duration("--keep-completed <time>", "how long to keep the task if it completes")
     .duration("--keep-dead <time>", "how long to keep the task if it is dead or cancelled")
     .option("--concurrency-key <key>", "tenant or account, for the queue's per-key limits")
+    .option("--uses <name=amount>", USES_HELP, parseUses)
+    .option("--on-dead <type>", "type of a task to submit if this one dies")
     .option("--after <ids>", "tasks that must finish first: ID,ID", splitList)
     .choice("--on-dependency-failure <what>", "action if a dependency fails (default: cancel)", [
       "cancel",
@@ -139,6 +145,8 @@ function requestBody(type: string, data: string | undefined, options: SubmitOpti
         ? undefined
         : { completedMs: keepCompleted, deadMs: keepDead },
     concurrencyKey: options.concurrencyKey,
+    uses: options.uses,
+    onDead: options.onDead,
     after: options.after,
     onDependencyFailure: options.onDependencyFailure,
     metadata: options.metadata,
@@ -177,6 +185,18 @@ function parseMetadata(
     throw usageError(`--metadata must be key=value, not ${JSON.stringify(text)}`);
   }
   return { ...previous, [key]: text.slice(key.length + 1) };
+}
+
+/** @throws ExitError if the text is not name=amount, or repeats a name */
+export function parseUses(
+  text: string,
+  previous: object | false = {},
+): Readonly<Record<string, number>> {
+  const [, name, amount] = /^([^=]+)=(\d+)$/.exec(text) ?? [];
+  if (name === undefined) throw usageError(`--uses ${text}: expected name=amount, such as llm=900`);
+  const earlier = previous || {};
+  if (Object.hasOwn(earlier, name)) throw usageError(`--uses names ${name} more than once`);
+  return { ...earlier, [name]: Number(amount) };
 }
 
 export function parsePriority(text: string): number | string {

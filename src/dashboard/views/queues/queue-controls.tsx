@@ -1,11 +1,7 @@
 // Shows and edits a queue's concurrency, rate limit, weight and retention.
 import { useSignal } from "@preact/signals";
 import { retentionText } from "../../../contract/option-text.js";
-import {
-  DEFAULT_WORKER_WAIT_MS,
-  defaultBurst,
-  type QueueJson,
-} from "../../../contract/resources/queue.js";
+import { DEFAULT_WORKER_WAIT_MS, type QueueJson } from "../../../contract/resources/queue.js";
 import type { Snapshot } from "../../state/history.js";
 import { ActionButton, useSubmit } from "../../components/action.js";
 import { Fact, Facts } from "../../components/facts.js";
@@ -14,12 +10,11 @@ import { useScrollIntoView } from "../../components/hooks.js";
 import { StateMark } from "../../components/state-mark.js";
 import { canDo } from "../../state/session.js";
 import { parseDurationField, fieldText } from "../form-fields.js";
-import { pauseOrResume, queuePath } from "./queue.js";
+import { Field, type FieldProps, numberOf, RateFields, rateOf, rateText } from "../rate-fields.js";
+import { isEmpty, pauseOrResume, queuePath, removeQueue } from "./queue.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
 import { Button } from "../../components/button.js";
 import { QueueRetention } from "./queue-retention.js";
-
-type Rate = NonNullable<QueueJson["rate"]>;
 
 const WORKER_WAIT_LABEL = "Report a missing worker after";
 
@@ -61,15 +56,11 @@ export function QueueControls({ queue, snapshot }: QueueControlsProps) {
             {queue.paused ? "Resume" : "Pause"}
           </ActionButton>
           <Button onClick={() => (isEditing.value = true)}>Change limits</Button>
+          {isEmpty(queue) ? <ActionButton run={removeQueue(queue)}>Remove</ActionButton> : null}
         </div>
       ) : null}
     </section>
   );
-}
-
-function rateText({ count, perMs, burst, fixedWindow }: Rate): string {
-  const pace = fixedWindow === true ? "fixed window" : `burst ${formatNumber(burst)}`;
-  return `${formatNumber(count)} in ${formatExactDuration(perMs)}, ${pace}`;
 }
 
 function perKeyText({ concurrency, rate, ordered }: NonNullable<QueueJson["perKey"]>): string {
@@ -172,57 +163,6 @@ function RetentionFields({ retention }: { readonly retention: QueueJson["retenti
   );
 }
 
-function RateFields({ name, rate }: { readonly name: string; readonly rate: Rate | null }) {
-  // A burst that was derived from the rate must follow a change of the rate.
-  const hasOwnBurst =
-    rate !== null && rate.fixedWindow !== true && rate.burst !== defaultBurst(rate);
-  return (
-    <>
-      <Field label="Rate limit" name={`${name}.count`} value={rate?.count} hint="no limit" />
-      <Field
-        label="Period in seconds"
-        name={`${name}.seconds`}
-        value={rate === null ? 1 : rate.perMs / 1_000}
-        hint="1"
-        step="0.001"
-      />
-      <Field
-        label="Burst"
-        name={`${name}.burst`}
-        value={hasOwnBurst ? rate.burst : null}
-        hint="automatic"
-      />
-    </>
-  );
-}
-
-interface FieldProps {
-  readonly label: string;
-  readonly name: string;
-  readonly value: number | null | undefined;
-  /** What an empty field means. */
-  readonly hint: string;
-  readonly step?: string;
-  readonly min?: string;
-}
-
-function Field({ label, name, value = null, hint, step = "1", min = step }: FieldProps) {
-  return (
-    <label>
-      {label}{" "}
-      <input
-        type="number"
-        name={name}
-        min={min}
-        step={step}
-        // Uncontrolled, because the list refreshes while the user types.
-        defaultValue={value === null ? "" : String(value)}
-        placeholder={hint}
-      />
-    </label>
-  );
-}
-
 function DurationField({ label, name, value = null, hint }: FieldProps) {
   const text = value === null ? "" : formatExactDuration(value);
   return (
@@ -234,17 +174,6 @@ function DurationField({ label, name, value = null, hint }: FieldProps) {
 
 /** Builds the body of `PUT /queues/{name}`. */
 function limitsOf(fields: FormData, { retention: storedRetention }: QueueJson): object {
-  const numberOf = (name: string): number | null => {
-    const text = fields.get(name);
-    return typeof text === "string" && text !== "" ? Number(text) : null;
-  };
-  const rateOf = (name: string): object | null => {
-    const count = numberOf(`${name}.count`);
-    if (count === null) return null;
-    const perMs = Math.round((numberOf(`${name}.seconds`) ?? 1) * 1_000);
-    const fixedWindow = fields.has(`${name}.fixedWindow`) || undefined;
-    return { count, perMs, burst: numberOf(`${name}.burst`), fixedWindow };
-  };
   const durationOf = (name: string, label: string): number | null => {
     const text = fieldText(fields, name);
     return text === "" ? null : parseDurationField(`“${label}”`, text);
@@ -255,19 +184,19 @@ function limitsOf(fields: FormData, { retention: storedRetention }: QueueJson): 
   const retention = {
     completedMs,
     deadMs,
-    completedCount: numberOf("completedCount"),
-    deadCount: numberOf("deadCount"),
+    completedCount: numberOf(fields, "completedCount"),
+    deadCount: numberOf(fields, "deadCount"),
   };
   return {
     // Omitting an unchanged retention keeps it.
     retention: retentionText(retention) === retentionText(storedRetention) ? undefined : retention,
-    concurrency: numberOf("concurrency"),
-    rate: rateOf("rate"),
+    concurrency: numberOf(fields, "concurrency"),
+    rate: rateOf(fields, "rate"),
     workerWaitMs: durationOf("workerWaitMs", WORKER_WAIT_LABEL),
-    weight: numberOf("weight"),
+    weight: numberOf(fields, "weight"),
     perKey: {
-      concurrency: numberOf("perKey.concurrency"),
-      rate: rateOf("perKey.rate"),
+      concurrency: numberOf(fields, "perKey.concurrency"),
+      rate: rateOf(fields, "perKey.rate"),
       ordered: fields.has("perKey.ordered"),
     },
   };

@@ -1,9 +1,10 @@
-// Lists, pauses and resumes queues through the gateway.
+// Lists, pauses, resumes and removes queues through the gateway.
 import type { QueueJson } from "../../../contract/resources/queue.js";
 import type { QueuePage } from "../../../contract/resources/responses.js";
 import type { Action } from "../../components/action.js";
 import { formatNumber } from "../../components/figure.js";
 import { amendResponse, useResponse } from "../../state/responses.js";
+import { goTo } from "../../state/route.js";
 
 /** The gateway's maximum page size. */
 export const MAX_PAGE_SIZE = 1_000;
@@ -41,5 +42,19 @@ export function pauseOrResume({ name, paused, counts }: QueueJson): Action {
       queues: page.queues.map((queue) => (queue.name === name ? changed : queue)),
     }));
     return paused ? `Resumed ${name}.` : `${name} is paused.`;
+  };
+}
+
+export function isEmpty({ counts }: QueueJson): boolean {
+  return counts !== null && Object.values(counts).every((count) => count === 0);
+}
+
+export function removeQueue({ name }: QueueJson): Action {
+  return async ({ confirm, send }) => {
+    const consequence = "This deletes its settings, and removes its name from the statistics.";
+    await confirm({ title: `Remove ${name}?`, consequence, action: `Remove ${name}` });
+    await send("DELETE", queuePath(name));
+    goTo("queues");
+    return `Removed ${name}.`;
   };
 }

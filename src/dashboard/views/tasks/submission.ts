@@ -59,6 +59,8 @@ export const OPTIONS = [
   { name: "deadlineMs", title: "Deadline", hint: "none; from now: 1h", isDuration: true },
   { name: "requires", title: "Required labels", hint: "comma-separated", isList: true },
   { name: "backoff", title: "Backoff", hint: '{"type":"fixed","delayMs":500}', isJson: true },
+  { name: "uses", title: "Named limits", hint: '{"llm":900}', isJson: true },
+  { name: "onDead", title: "If it dies, submit", hint: "a task type" },
   { name: "metadata", title: "Metadata", hint: '{"order":"1042"}', isJson: true },
 ] as const;
 

@@ -11,6 +11,7 @@ import { formatClock } from "../../components/age.js";
 import { Copyable } from "../../components/copyable.js";
 import { Empty } from "../../components/empty.js";
 import { Fact, Facts, LinkFact } from "../../components/facts.js";
+import { formatNumber } from "../../components/figure.js";
 import { StateMark } from "../../components/state-mark.js";
 import { useResponse } from "../../state/responses.js";
 import { hrefOf } from "../../state/route.js";
@@ -213,6 +214,13 @@ function Settings({ task, traceId }: SettingsProps) {
         <TimeFact name="Deadline" at={task.deadlineAt} />
         {requires.length === 0 ? null : <Fact name="Required labels">{requires.join(", ")}</Fact>}
         <KeyFacts task={task} />
+        {Object.entries(task.uses ?? {}).map(([name, amount]) => (
+          <Fact key={name} name="Uses">
+            {formatNumber(amount)} of <a href={hrefOf("limits", name)}>{name}</a>
+          </Fact>
+        ))}
+        {task.onDead && <Fact name="If it dies">submits {task.onDead}</Fact>}
+        {task.onParentFailure && <Fact name="If its parent fails">is cancelled</Fact>}
         {retention === "" ? null : <Fact name="Retention">{retention}</Fact>}
         <LinkFact name="Schedule" view="schedules" id={schedule} />
         <LinkFact name="Submitted by" view="tasks" id={parent} />
@@ -233,7 +241,8 @@ function KeyFacts({ task }: { readonly task: TaskJson }) {
     <>
       {concurrencyKey === null ? null : (
         <Fact name="Concurrency key">
-          <a href={hrefOf("tasks", null, { queue, concurrencyKey })}>{concurrencyKey}</a>
+          <a href={hrefOf("tasks", null, { queue, concurrencyKey })}>{concurrencyKey}</a> (
+          <a href={hrefOf("limits", null, { key: concurrencyKey })}>limits</a>)
         </Fact>
       )}
       <CopyableFact name="Job ID" text={task.job ? null : (task.externalId ?? null)} />
