@@ -33,9 +33,6 @@ export interface KeyUsage extends Usage {
   readonly isRateTableFull?: boolean;
 }
 
-/** When a paused key opens. It is finite, because Infinity means that the end of a running task opens the key. */
-export const UNTIL_RESUMED_MS = Number.MAX_SAFE_INTEGER;
-
 /** 0 means now. Infinity means not until a task finishes or the settings change. */
 function opensAtMs({ paused, running, concurrency, nextStartMs }: Usage): number {
   return paused || (concurrency > 0 && running >= concurrency) ? Infinity : nextStartMs;
@@ -117,7 +114,6 @@ export class QueueGates {
     if (key === NO_KEY) return 0;
     const hasSettings = this.#speculative.limits.allOfKey(key).length > 0;
     if (!hasSettings && this.#speculative.limitsOf(queue).perKey === undefined) return 0;
-    if (this.isKeyPaused(queue, key)) return UNTIL_RESUMED_MS;
     return Math.max(
       opensAtMs(this.keyUsageOf(queue, key, nowMs)),
       hasSettings ? opensAtMs(this.keyUsageOf(ALL_QUEUES, key, nowMs)) : 0,

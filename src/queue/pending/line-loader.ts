@@ -1,6 +1,5 @@
 // Plans the Redis reads of one line and loads their results into its cache. A read refills the flows that are
 // low, and continues the scan for evicted keys: those that have pending tasks in Redis but no flow in memory.
-import { UNTIL_RESUMED_MS } from "../controls/queue-gates.js";
 import { taskSequence } from "../state/committed-entry.js";
 import { type FlowQuery, type LinePage, type LineQuery, NO_KEY } from "../task/backlog-query.js";
 import { type Flow, UNREAD } from "./round-robin.js";
@@ -39,6 +38,11 @@ export class LineLoader {
    * robin. The line sets this, and a scan that finds few enough keys clears it.
    */
   isOversubscribed = false;
+  /**
+   * A paused key may have tasks, which cause no scan until its settings change. Only such a change clears this: a scan
+   * can miss the key, because Redis lags behind.
+   */
+  hasPausedKeys = false;
 
   constructor(lineName: string, queue: string, context: LineContext, cache: LineCache) {
     this.#lineName = lineName;
@@ -48,7 +52,8 @@ export class LineLoader {
   }
 
   get hasEvictedKeys(): boolean {
-    return this.#scan !== undefined || this.#scanDueMs < Infinity || this.#evictedIndex > 0;
+    const awaitsScan = this.#scanDueMs < Infinity || this.#evictedIndex > 0;
+    return this.#scan !== undefined || awaitsScan || this.hasPausedKeys;
   }
 
   /**
@@ -70,6 +75,7 @@ export class LineLoader {
    */
   handleLimitChange(index: number): void {
     if (this.hasEvictedKeys) this.recordEviction(index);
+    this.hasPausedKeys = false;
     this.#scanPausedUntilMs = 0;
   }
 
@@ -152,12 +158,13 @@ export class LineLoader {
       scan.afterKey = key;
       const opensAtMs = this.#context.gate.keyOpensAtMs(this.#queue, key, nowMs);
       const isRateLimited = opensAtMs > nowMs && opensAtMs < Infinity;
-      if (first === undefined || isRateLimited) scan.blockedKeys += 1;
+      const isPaused = this.#context.gate.isKeyPaused(this.#queue, key);
+      if (first === undefined || isRateLimited || isPaused) scan.blockedKeys += 1;
       else scan.runnableKeys += 1;
       if (first === undefined || cache.flows.has(key)) continue;
-      const staysEvicted =
-        isRateLimited && (opensAtMs === UNTIL_RESUMED_MS || !cache.canThrottleKey);
-      if (staysEvicted) this.#scanDueMs = Math.min(this.#scanDueMs, opensAtMs);
+      const staysEvicted = isRateLimited && !cache.canThrottleKey;
+      if (isPaused) this.hasPausedKeys = true;
+      else if (staysEvicted) this.#scanDueMs = Math.min(this.#scanDueMs, opensAtMs);
       else if (first.sequence >= scan.beforeSequence) this.requestScan();
       else {
         const flow = cache.open(key, UNREAD);

@@ -5,7 +5,6 @@
 // Invariant: a pending task is in its flow, or past that flow's cursor, or its key is evicted and a scan
 // will find it. A paused key is always evicted, so that its backlog takes no memory from others.
 // The exception is an ordered key, of which only the oldest unfinished task (its head) is loaded.
-import { UNTIL_RESUMED_MS } from "../controls/queue-gates.js";
 import { keyOf, type LineId, NO_KEY } from "../task/backlog-query.js";
 import type { PendingTask } from "../task/pending-task.js";
 import { COMPLETE, type Flow, UNREAD, RoundRobin } from "./round-robin.js";
@@ -111,9 +110,8 @@ export class Line implements LineId {
       if (untilMs <= nowMs) return flow;
       roundRobin.setState(flow, "blocked");
       // Keys at their concurrency limit stay in memory, because the running tasks limit their number.
-      if (untilMs === Infinity) continue;
-      if (untilMs < UNTIL_RESUMED_MS && this.#cache.canThrottleKey)
-        roundRobin.throttle(flow, untilMs);
+      if (untilMs === Infinity && !this.#isPaused(flow.key)) continue;
+      if (untilMs < Infinity && this.#cache.canThrottleKey) roundRobin.throttle(flow, untilMs);
       else this.#evictFlow(flow, untilMs);
     }
     return undefined;
@@ -222,7 +220,7 @@ export class Line implements LineId {
   /** Opens a flow for the key if there is space. Tasks without a key always get one. */
   #admit(key: string): Flow | undefined {
     if (key === NO_KEY) return this.#cache.open(key, COMPLETE);
-    if (!this.#canAdmitKey || this.#context.gate.isKeyPaused(this.queue, key)) return undefined;
+    if (!this.#canAdmitKey || this.#isPaused(key)) return undefined;
     return this.#cache.open(key, this.loader.hasEvictedKeys ? UNREAD : COMPLETE);
   }
 
@@ -232,10 +230,12 @@ export class Line implements LineId {
     this.#recordEviction(flow.key, flow.newestIndex, untilMs);
   }
 
-  /** The tasks of a paused key cause no scan until it is resumed. */
   #recordEviction(key: string, index: number, untilMs = 0): void {
-    if (this.#context.gate.isKeyPaused(this.queue, key))
-      this.loader.recordEviction(0, UNTIL_RESUMED_MS);
+    if (this.#isPaused(key)) this.loader.hasPausedKeys = true;
     else this.loader.recordEviction(index, untilMs);
+  }
+
+  #isPaused(key: string): boolean {
+    return this.#context.gate.isKeyPaused(this.queue, key);
   }
 }

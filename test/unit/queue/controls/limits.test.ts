@@ -169,6 +169,26 @@ describe("a key's own settings", () => {
     s.limitKey("acme", "", { paused: false });
     expect(s.pending.linesToRead(s.nowMs)).toHaveLength(1);
   });
+
+  test("a scan that precedes the tasks of a paused key in Redis does not forget them", () => {
+    const s = new Scheduler();
+    s.limitKey("acme", "", { paused: true });
+    s.add("acme", 1, { key: "acme" });
+    s.limitKey("bolt", "", { weight: 2 });
+    const scan = (): void => {
+      for (const { loader } of s.pending.linesToRead(s.nowMs))
+        loader.load(loader.planRead(10, s.nowMs), { flows: [], scanned: [] }, () => false, s.nowMs);
+    };
+    scan();
+    s.add("acme", 1, { key: "acme" });
+    scan();
+    s.pending.redisReached(1, () => undefined);
+    scan();
+    s.pending.redisReached(2, () => undefined);
+    s.limitKey("acme", "", { paused: false });
+
+    expect(s.pending.linesToRead(s.nowMs)).toHaveLength(1);
+  });
 });
 
 describe("a named limit", () => {
