@@ -25,7 +25,6 @@ import { ResumableSuspensions } from "../state/resumable-suspensions.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
 import type { SubmissionDefaults } from "../../contract/input/define-task.js";
 import type { SubmissionReader } from "./requests/deduplicator.js";
-import type { SweepReader } from "./requests/child-sweeper.js";
 import type { QuotaReader } from "./requests/variable-quota.js";
 import type { Keyring } from "../../security/encryption/keyring.js";
 import type { StepWrite } from "../../gen/mesh/v1/steps.js";
@@ -61,10 +60,9 @@ export interface LeaderReader
     SubmissionReader,
     DependencyReader,
     RetentionReader,
-    SweepReader,
     QuotaReader,
     Partial<Pick<TaskReader, "probeKeys">>,
-    Pick<TaskReader, "deadlines" | "memory"> {}
+    Pick<TaskReader, "deadlines" | "memory" | "family" | "getStates" | "getJournal"> {}
 
 export interface LeaderLogger {
   info(fields: object, message: string): void;

@@ -25,6 +25,7 @@ const tasks = defineTasks({
   document: task<{ pages: number; sections?: number }>(),
   page: task<number>({ queue: "pages", onParentFailure: "cancel" }),
   entry: task<string>({ maxAttempts: 1 }),
+  transfer: task({ maxAttempts: 1 }),
 });
 
 const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-keys-"));
@@ -33,6 +34,7 @@ const scopedToken = tokens.add("mail", "operate:mail");
 const alerts: DeadTask[] = [];
 const entries: string[] = [];
 let isBankUp = false;
+let isFeeKnown = false;
 let mesh: TestMesh;
 let worker: Worker;
 let client: Client<typeof tasks>;
@@ -69,9 +71,19 @@ beforeAll(async () => {
         ]);
         return (await ctx.waitForChildren()).completed;
       },
+      transfer: async (_task, ctx) => {
+        const options = { queue: "transfers", onParentFailure: "cancel" } as const;
+        const first = await ctx.submit("entry", "first", options);
+        await ctx.submit("entry", "second", { ...options, after: [first.id] });
+        await ctx.submit("entry", "fee");
+        const { dead, completed } = await ctx.waitForChildren({ failFast: true });
+        if (dead > 0) throw new Error("a child has died");
+        return completed;
+      },
       page: () => undefined,
       entry: ({ data }) => {
         if (data === "deposit" && !isBankUp) throw new Error("the bank is down");
+        if (data === "fee" && !isFeeKnown) throw new Error("the fee is unknown");
         entries.push(data);
       },
     },
@@ -164,4 +176,17 @@ test("a dead task holds its ordered key until it is retried", async () => {
   await mesh.http.waitUntilFinished(withdrawal.id);
   expect(entries).toEqual(["deposit", "withdrawal"]);
   expect(await mesh.contradictions()).toEqual([]);
+});
+
+test("failFast ends a wait, and a retry of the failed work continues the siblings in order", async () => {
+  await mesh.http.expectOk("POST", "/queues/transfers/pause");
+  entries.length = 0;
+  const { id } = await client.submit("transfer", null);
+  expect(await client.wait(id)).toMatchObject({ error: { message: "a child has died" } });
+  await waitFor("the others are cancelled", async () => (await childCountsOf(id))?.cancelled === 2);
+  isFeeKnown = true;
+  await mesh.http.expectOk("POST", "/queues/transfers/resume");
+  await client.retry(id, { failed: true });
+  expect(await client.wait(id)).toMatchObject({ result: 3 });
+  expect(entries.filter((entry) => entry !== "fee")).toEqual(["first", "second"]);
 });

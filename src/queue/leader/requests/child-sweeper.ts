@@ -6,10 +6,9 @@ import { SEARCH_LIMITS } from "../../../contract/input/request-limits.js";
 import { isTerminal } from "../../../contract/resources/task.js";
 import { OnDependencyFailure, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import { RedisUnavailable } from "../../redis/errors.js";
-import type { TaskReader } from "../../redis/reader.js";
 import { definitionOf, hasFailed, type RunState } from "../../redis/records/run-state.js";
 import { submissionIndex } from "../../state/committed-entry.js";
-import type { LeaderLogger } from "../leader-parts.js";
+import type { LeaderLogger, LeaderReader } from "../leader-parts.js";
 import type { RedisProgress } from "../redis-pipeline/redis-progress.js";
 import type { CommittedLog } from "../redis-pipeline/redis-sync.js";
 import type { Operations } from "./operations.js";
@@ -21,12 +20,8 @@ const CHILDREN_PER_ENTRY = SEARCH_LIMITS.ids;
 const PARENTS_IN_FLIGHT = 32;
 const RETRY_AFTER_MS = 500;
 
-export type SweepReader = Pick<TaskReader, "readAtIndex" | "getStates" | "getJournal"> & {
-  readonly family: Pick<TaskReader["family"], "children" | "unswept">;
-};
-
 export interface ChildSweeperParts {
-  readonly reader: SweepReader;
+  readonly reader: LeaderReader;
   readonly parentHolds: Pick<ParentHolds, "unswept" | "onUnswept">;
   readonly operations: Pick<Operations, "runSubOperation">;
   readonly proposer: Pick<EntryProposer, "command" | "isClosed">;

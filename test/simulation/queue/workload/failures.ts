@@ -24,9 +24,14 @@ export const FAILURE_ACTIONS: Actions = {
     deadlineMs: maybe(random, 0.6, 40, 150, 400),
   })),
   submitOrdered: action(1, async (world, random) => {
-    const perKey = { ordered: true, concurrency: 0 };
+    const perKey = { ordered: true, concurrency: 0, rate: undefined };
     await world.client.operate(({ leader }, operation) =>
-      leader.queues.setLimits(operation, "b", { concurrency: 0, weight: 1, perKey }, "perKey"),
+      leader.queues.setLimits(
+        operation,
+        "b",
+        { concurrency: 0, rate: undefined, weight: 1, perKey },
+        "perKey",
+      ),
     );
     const options = () => ({
       ...timing(random),
