@@ -13,7 +13,9 @@ export interface Case {
   readonly label: string;
   readonly runtime: Runtime;
   readonly concurrency: number;
-  readonly type: "noop" | "sleep_10ms";
+  /** Default: `concurrency`. */
+  readonly bullMqConcurrency?: number;
+  readonly type: "noop" | "batched_noop" | "sleep_10ms";
   readonly bytes: number;
   /** Whether the tasks are submitted before the clock starts. */
   readonly isBacklog: boolean;
@@ -61,6 +63,11 @@ function payloadCase(kilobytes: number): Case {
   };
 }
 
+function batchCase(concurrency: number): Case {
+  const label = `concurrency ${concurrency}, batches of 50`;
+  return { ...drainCase(concurrency, "batched_noop"), label, bullMqConcurrency: 100 };
+}
+
 /** The worker has the default concurrency of `createWorker`. */
 function singleSubmitCase(label: string, inFlight: number): Case {
   return { ...drainCase(10, "noop"), label, isBacklog: false, batch: 1, inFlight };
@@ -76,6 +83,13 @@ export const DRAIN: Suite = {
     "10-sleep": drainCase(10, "sleep_10ms"),
     "100": drainCase(100, "noop"),
   },
+};
+
+export const BATCHES: Suite = {
+  title: "One worker drains a backlog in batches",
+  peers: ["BullMQ"],
+  hardware: ["local"],
+  cases: { "10": batchCase(10), "100": batchCase(100) },
 };
 
 export const PAYLOADS: Suite = {

@@ -118,7 +118,8 @@ async function startBullMq(name: string, store: Store, { env }: Host): Promise<C
   const program = [process.execPath, "program.mjs", store.kind, store.url, QUEUE] as const;
   const bullMq: Contender = {
     name,
-    prepare: ({ concurrency }) => worker.run(...program, String(concurrency)),
+    prepare: ({ concurrency, bullMqConcurrency = concurrency }) =>
+      worker.run(...program, String(bullMqConcurrency)),
     submit: (workload, tasks) => produce(producer, workload, tasks),
     latenciesMs: (workload) => latenciesOf(workload, producer, worker),
     pause: () => queue.pause(),

@@ -26,6 +26,7 @@ const handlers = {
     if (data.sentMs !== undefined) latenciesMs.push(nowMs() - data.sentMs);
     return Promise.resolve(null);
   },
+  batched_noop: () => Promise.resolve(null),
   sleep_10ms: () => sleep(10, null),
 };
 
@@ -38,7 +39,11 @@ function nowMs() {
 async function startWorker(concurrency) {
   if (system === "taskmesh") {
     const { createWorker } = await import("../../dist/sdk/worker/index.js");
-    await createWorker({ nodes, handlers, concurrency }).start();
+    const batched_noop = {
+      batch: { size: 50, waitMs: 0 },
+      handler: (/** @type {readonly unknown[]} */ tasks) => Promise.resolve(tasks.map(() => null)),
+    };
+    await createWorker({ nodes, handlers: { ...handlers, batched_noop }, concurrency }).start();
     return;
   }
   const { createPostgresBackend, Worker } = await import("bullmq");
