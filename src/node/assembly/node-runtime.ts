@@ -158,6 +158,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
 function handlerAccess(reads: NodeTaskReads, server: () => NodeServer): MeshAccess {
   return {
     recordSteps: (request) => server().recordSteps(request),
+    blockLimit: (request) => server().blockLimit(request),
     appendChunks: (request) => server().appendChunks(request),
     syncWorkflow: (request) => server().syncWorkflow(request),
     listKnownChildren: (request) => server().listKnownChildren(request),

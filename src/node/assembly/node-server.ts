@@ -83,6 +83,8 @@ export interface NodeServer extends GrpcServer {
   readonly submissions: SubmissionForwarder;
   /** Forwards the steps of this node's own handlers to the leader. */
   readonly recordSteps: (request: RecordStepsRequest) => Promise<RecordStepsResponse>;
+  /** Forwards the blocks of this node's own handlers to the leader. */
+  readonly blockLimit: (request: RequestOf<"blockLimit">) => Promise<unknown>;
   /** Stores the chunks of this node's own handlers. */
   readonly appendChunks: TaskStreams["append"];
   readonly syncWorkflow: WorkflowReads["sync"];
@@ -123,7 +125,8 @@ export async function serveNode(
   });
   const submissions = new SubmissionForwarder(tasks, forwarder, failover);
   const tokens = replicateTokens(parts, node, forwarder);
-  const { leader, ...calls } = stepCalls(tasks, forwarder);
+  const queues = createQueueHandlers(node, served, tasks);
+  const { leader, ...calls } = stepCalls(tasks, queues, forwarder);
   const workflows = createWorkflowReads(node, reads, leader);
   const streams = new TaskStreams(node, reads);
   const routing = { forwarder, reads, log };
@@ -141,7 +144,7 @@ export async function serveNode(
     ),
     serveOperations("streams", streams.handlers(), waiting),
     serveOperations("schedules", scheduleHandlers(node), waiting),
-    serveOperations("queues", createQueueHandlers(node, served, tasks), waiting),
+    serveOperations("queues", queues, waiting),
     serveOperations("chaos", chaosHandlers(chaos, id), routing),
     membershipService(node, served.membershipReconciler, forwarder),
     createLivenessService(node, clients, (probe) => respondToProbe(parts, node, served, probe)),
@@ -184,8 +187,9 @@ export async function serveNode(
 /** The calls with which this node's own handlers and workflow reads reach the leader. */
 function stepCalls(
   tasks: LeaderTaskOperations,
+  queues: Pick<Handlers<"queues">, "blockLimit">,
   forwarder: Forwarder,
-): Pick<NodeServer, "recordSteps"> & { readonly leader: LeaderCalls } {
+): Pick<NodeServer, "recordSteps" | "blockLimit"> & { readonly leader: LeaderCalls } {
   const onLeader = <Name extends UnaryName>(
     name: Name,
     request: RequestOf<Name>,
@@ -214,6 +218,12 @@ function stepCalls(
           return Promise.reject(attemptFinishedError(id, fence));
         }),
     },
+    blockLimit: (request) =>
+      forwarder.withLogTime((nowMs) =>
+        onLeader("blockLimit", { ...request, operation: newOperation(nowMs) }, async (one) =>
+          queues.blockLimit(one, detachedContext(Infinity)),
+        ),
+      ),
     recordSteps: (request) =>
       onLeader("recordSteps", request, (one) => tasks.recordSteps(one, DEFAULT_CALL_TIMEOUT_MS)),
   };

@@ -27,14 +27,16 @@ export interface BatchTask<Data = unknown>
   readonly data: Data;
 }
 
-/** Its methods apply to every task of the batch, and do not split it. A batch has no steps or children. */
-export interface BatchContext extends Pick<HandlerContext, "retryAfter" | "snooze"> {
+/** `retryAfter` and `snooze` apply to every task, and do not split the batch. A batch has no steps or children. */
+export interface BatchContext extends Pick<HandlerContext, "retryAfter" | "snooze" | "limits"> {
   /** Aborted once the signals of all tasks are. */
   readonly signal: AbortSignal;
 }
 
+// oxlint-disable-next-line typescript/no-invalid-void-type -- the return type of a handler without `return`
+type NoOutcomes = void;
 type Outcomes<Returned> =
-  readonly (Returned | Error)[] | (undefined extends Returned ? void : never);
+  readonly (Returned | Error)[] | (undefined extends Returned ? NoOutcomes : never);
 
 /**
  * Returns one outcome for each task, in order: its result, or an `Error` that fails only that task. Returning
@@ -90,6 +92,12 @@ export async function callBatch(
   const context: BatchContext = {
     get signal() {
       return (signal ??= abortedWithAll(members.map((member) => member.context.signal)));
+    },
+    limits: {
+      block: async (name, forMs) => {
+        const live = members.find((member) => !member.context.signal.aborted) ?? members[0];
+        await live?.context.limits.block(name, forMs);
+      },
     },
     retryAfter: (ms, message) => {
       throw new RetryAfterError(ms, message);

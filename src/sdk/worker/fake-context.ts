@@ -16,12 +16,13 @@ import type { AsJson } from "../../contract/task-types/index.js";
 import { resultOf } from "../../worker/attempts/outcome.js";
 import type { Entry } from "../../contract/workflow/journal.js";
 import { CallKind, FactType } from "../../gen/mesh/v1/workflow.js";
-import { parseResult } from "../../worker/attempts/workflow/arguments.js";
-import { durableCalls } from "../../worker/attempts/workflow/calls.js";
+import { parseResult, validateBlock } from "../../worker/attempts/workflow/arguments.js";
+import { durableCalls, guarded } from "../../worker/attempts/workflow/calls.js";
 import { type Declarable, DECLARE } from "../../worker/attempts/workflow/declaration.js";
 import { read, related } from "../../worker/attempts/workflow/requests.js";
 import { currentScope } from "../../worker/attempts/workflow/scope.js";
-import { chunkOf, progressOf } from "../../worker/attempts/progress.js";
+import { chunkOf } from "../../worker/attempts/live-output.js";
+import { progressOf } from "../../worker/attempts/progress.js";
 import { type BatchHandler, callBatch, isError } from "./batch-handler.js";
 import type { Handler } from "./handlers.js";
 import { MemoryTask } from "./memory-task.js";
@@ -53,6 +54,8 @@ export interface FakeContext extends HandlerContext {
   readonly progressData: readonly unknown[];
   /** Every chunk passed to `stream`, as a reader would get it. */
   readonly streamed: readonly unknown[];
+  /** The milliseconds of the latest `limits.block`, by the name of the limit. */
+  readonly blocked: Readonly<Record<string, number>>;
   readonly lines: readonly FakeLine[];
   /** Submitted child tasks, in order, with the ids `child-1`, `child-2` and so on. */
   readonly submitted: readonly SubmittedChild[];
@@ -124,6 +127,7 @@ export function fakeContext({
     (message: string, fields: Readonly<Record<string, unknown>> = {}): void => {
       if (recorder.isNew(level)) recorder.lines.push({ level, message, fields });
     };
+  const blocked: Record<string, number> = {};
   const { progressed, progressData, lines, submitted, steps, sleeps } = recorder;
   const context: FakeContext & Declarable = {
     ...{ attempt, maxAttempts, fence, progressed, progressData, lines, submitted, steps, sleeps },
@@ -138,6 +142,14 @@ export function fakeContext({
         lines.push({ level: "warn", message: progress.warning, fields: {} });
       else if (progress.data !== undefined) progressData.push(JSON.parse(progress.data));
       if (typeof value === "number") progressed.push(value);
+    },
+    blocked,
+    limits: {
+      block: (name, forMs) =>
+        guarded(() => {
+          blocked[name] = validateBlock(name, forMs).forMs;
+          return read(runs.current, () => Promise.resolve());
+        }),
     },
     streamed: recorder.streamed,
     stream: (chunk) => {

@@ -71,6 +71,8 @@ export interface MeshAccess {
     request: RequestOf<"listTaskResults">,
     signal: AbortSignal,
   ): Promise<ResponseOf<"listTaskResults">>;
+  /** It adds the operation. A repeated call only starts the block again. */
+  blockLimit(request: RequestOf<"blockLimit">, signal: AbortSignal): Promise<unknown>;
   appendChunks(request: RequestOf<"appendChunks">, signal: AbortSignal): Promise<unknown>;
 }
 
@@ -156,6 +158,11 @@ export class HandlerCalls {
         return { kind: "synced", state: await this.#sync(task, request.isRefresh, signal) };
       case "children":
         return { kind: "children", ...(await this.#listKnownChildren(task, signal)) };
+      case "block": {
+        const { name, forMs } = request;
+        await withRetries(signal, () => this.#mesh.blockLimit({ name, forMs }, signal));
+        return { kind: "blocked" };
+      }
       case "memory":
         return sleep(MEMORY_RETRY_MS, { kind: "waited" }, { signal });
       case "record": {

@@ -3,10 +3,12 @@ import { HandlerRun, type RunAttempt } from "./handler-run.js";
 import { type HandlerContext, RetryAfterError } from "./handler.js";
 import { LogRateLimiter, LINES_PER_SECOND, type LogLevel, logLine } from "./log-line.js";
 import { builtins } from "./builtins.js";
-import { chunkOf, type Progress, progressOf } from "./progress.js";
-import { durableCalls } from "./workflow/calls.js";
+import { chunkOf, LiveOutput } from "./live-output.js";
+import { type Progress, progressOf } from "./progress.js";
+import { validateBlock } from "./workflow/arguments.js";
+import { durableCalls, guarded } from "./workflow/calls.js";
 import { type Declarable, DECLARE } from "./workflow/declaration.js";
-import { read, related } from "./workflow/requests.js";
+import { read, related, sendUnlessReplayed } from "./workflow/requests.js";
 
 /** Minimum interval between progress reports, so that a handler cannot flood the node. */
 const PROGRESS_INTERVAL_MS = 200;
@@ -44,6 +46,8 @@ const SIGNAL_DESCRIPTOR = {
 export class AttemptContext {
   readonly context: HandlerContext;
   readonly run: HandlerRun;
+  /** Undefined if the handler has streamed nothing. */
+  output: LiveOutput | undefined;
   readonly #options: AttemptContextOptions;
   #logRateLimiter: LogRateLimiter | undefined;
   #isClosed = false;
@@ -51,7 +55,6 @@ export class AttemptContext {
   #progressAtMs = Number.NEGATIVE_INFINITY;
   /** The latest progress value, if it was throttled. */
   #pendingProgress: Extract<Progress, { kind: "valid" }> | undefined;
-  #chunkCount = 0;
   #hasWarnedOfProgress = false;
   #timer: NodeJS.Timeout | undefined;
 
@@ -78,6 +81,7 @@ export class AttemptContext {
       retryAfter: (ms, message) => {
         throw new RetryAfterError(ms, message);
       },
+      limits: { block: (name, forMs) => guarded(() => this.#block(name, forMs)) },
       results: () => read(run.workflow, () => run.mesh.results()),
       iterateResults: () => related(run.workflow, "dependencies", options.assignment.after.length),
       [DECLARE]: (defaults) => run.declare(defaults),
@@ -116,12 +120,17 @@ export class AttemptContext {
     this.#options.listener.line(logLine(this.#options.nowMs(), "warn", text, undefined));
   }
 
+  #block(name: string, forMs: number): Promise<void> {
+    const request = validateBlock(name, forMs);
+    const send = (): Promise<void> => this.run.mesh.block(request);
+    // The handler of a batch runs outside the workflows of its tasks.
+    if (this.#options.assignment.batch !== undefined) return send();
+    return sendUnlessReplayed(this.run.workflow, send);
+  }
+
   #stream(chunk: unknown): void {
     const json = chunkOf(chunk);
-    // An earlier run has sent the chunks of the code that is replayed.
-    if (this.#isMuted() || this.run.usedWorkflow?.isReplaying === true) return;
-    this.#options.listener.chunk(this.#chunkCount, json);
-    this.#chunkCount += 1;
+    if (!this.#isMuted()) (this.output ??= new LiveOutput(this.#options, this.run)).write(json);
   }
 
   #reportProgress(value: unknown): void {

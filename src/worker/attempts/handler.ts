@@ -71,6 +71,15 @@ export interface HandlerContext {
    * @throws RetryAfterError always
    */
   readonly retryAfter: (ms: number, message?: string) => never;
+  readonly limits: {
+    /**
+     * Holds back every task that uses the named limit for `forMs`, up to a day. A block that lasts longer stays.
+     * This task continues, so snooze or fail it afterwards.
+     *
+     * @throws MeshRequestError if there is no such limit, or the worker's token does not cover it
+     */
+    readonly block: (name: string, forMs: number) => Promise<void>;
+  };
   /**
    * Submits a child task in the same trace and resolves once it is stored durably. Retries do not
    * create duplicates: a child is identified by its type and `key`, or else by its type and data.

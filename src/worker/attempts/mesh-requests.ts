@@ -24,7 +24,15 @@ export type MeshRequest =
   | { readonly kind: "sync"; readonly isRefresh: boolean }
   | { readonly kind: "children" }
   | { readonly kind: "record"; readonly fact: Fact; readonly value: string }
+  | BlockRequest
   | MemoryRequest;
+
+/** Blocks a named limit. */
+export interface BlockRequest {
+  readonly kind: "block";
+  readonly name: string;
+  readonly forMs: number;
+}
 
 /** A full Redis has rejected a client's write. The attempt responds after a pause, or hands its task back. */
 export interface MemoryRequest {
@@ -83,6 +91,7 @@ export type MeshResponse =
   | { readonly kind: "synced"; readonly state: SyncWorkflowResponse }
   | ({ readonly kind: "children" } & KnownChildList)
   | { readonly kind: "recorded" }
+  | { readonly kind: "blocked" }
   | { readonly kind: "waited" }
   | {
       readonly kind: "refused";
@@ -158,6 +167,11 @@ export class MeshRequests {
 
   record(fact: Fact, value: string): Promise<unknown> {
     return this.#request("recorded", { kind: "record", fact, value });
+  }
+
+  async block(request: BlockRequest): Promise<void> {
+    // The mesh would take 0 for the end of a block that another task has set.
+    if (request.forMs > 0) await this.#request("blocked", request);
   }
 
   waitForMemory(canWait: boolean): Promise<unknown> {

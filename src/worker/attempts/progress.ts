@@ -1,8 +1,7 @@
-// Converts and validates the values of `ctx.progress` and `ctx.stream`.
+// Converts and validates the values of `ctx.progress`.
 import { jsonFaultOf, stringifyField } from "../../contract/input/json-text.js";
-import { STREAM_LIMITS } from "../../contract/input/stream-limits.js";
 import { MAX_PROGRESS_BYTES } from "../../contract/worker-protocol.js";
-import { describeThrown, jsonText } from "./outcome.js";
+import { describeThrown } from "./outcome.js";
 
 export type Progress =
   /**
@@ -42,14 +41,6 @@ export function progressProblem(
   if (bytes > MAX_PROGRESS_BYTES) return `it has ${bytes} bytes`;
   const problem = jsonFaultOf(data);
   return problem && `${["progress", ...problem.path].join(".")} ${problem.problem}`;
-}
-
-/** @throws TypeError for a chunk that the mesh would reject */
-export function chunkOf(value: unknown): string {
-  const json = jsonText("ctx.stream: chunk", value, STREAM_LIMITS.chunkBytes);
-  const fault = jsonFaultOf(json);
-  if (fault === undefined) return json;
-  throw new TypeError(`ctx.stream: ${["chunk", ...fault.path].join(".")} ${fault.problem}`);
 }
 
 export function clampPercent(percent: number): number {

@@ -23,6 +23,7 @@ export const NO_ACCESS: MeshAccess = {
   syncWorkflow: notCalled,
   listKnownChildren: notCalled,
   listResults: notCalled,
+  blockLimit: notCalled,
   appendChunks: notCalled,
 };
 

@@ -13,6 +13,7 @@ import {
 } from "../../../gen/mesh/v1/external_worker_service.js";
 import type { LeaseGrant, WorkerKeepalive } from "../../../gen/mesh/v1/worker_service.js";
 import { freshId } from "../../../rpc/transport/fresh-random.js";
+import { newOperation } from "../../../rpc/transport/operation-id.js";
 import { OutageClock } from "../../../rpc/transport/outage-clock.js";
 import { MeshClient } from "../../../rpc/calls/mesh-client.js";
 import { type NodeDirectory, withHint } from "../../../rpc/calls/peers.js";
@@ -420,6 +421,12 @@ export class MeshWorker {
           this.#openClient().call("listKnownChildren", request, { signal }),
         listResults: (request, signal) =>
           this.#openClient().call("listTaskResults", request, { signal }),
+        blockLimit: (request, signal) =>
+          this.#openClient().call(
+            "blockLimit",
+            { ...request, operation: newOperation(Date.now()) },
+            { signal },
+          ),
         appendChunks: (request, signal) =>
           this.#openClient().call("appendChunks", request, { signal }),
       },

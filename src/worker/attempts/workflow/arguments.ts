@@ -1,6 +1,7 @@
 // Validates the arguments and results of steps, waits and children. An invalid step or wait fails the task without a retry.
 import { types } from "node:util";
 import {
+  LIMIT_LIMITS,
   RESERVED_STEP_PREFIX,
   STEP_LIMITS,
   SUBMISSION_LIMITS,
@@ -17,7 +18,7 @@ import {
 } from "../handler.js";
 import type { ChildOptions, SubmitOptions } from "../../../contract/task-types/index.js";
 import { childTrace } from "../application-spans.js";
-import type { ChildRequest } from "../mesh-requests.js";
+import type { BlockRequest, ChildRequest } from "../mesh-requests.js";
 import { jsonText, propertyOf, resultOf } from "../outcome.js";
 import { SMALL_VALUE_BYTES } from "../../../contract/input/value-limits.js";
 import { Reversal } from "../../../gen/mesh/v1/workflow.js";
@@ -72,6 +73,14 @@ export function checkName(method: string, name: unknown): void {
 export function validateDuration(field: string, ms: unknown): number {
   if (typeof ms === "number" && ms <= SUBMISSION_LIMITS.aheadMs) return Math.max(0, Math.ceil(ms));
   throw new NonRetryableError(`${field} must be a number of milliseconds, at most 10 years`);
+}
+
+/** @throws TypeError, which is retried, because the duration usually comes from a provider's response */
+export function validateBlock(name: unknown, forMs: unknown): BlockRequest {
+  if (typeof name !== "string") throw new TypeError("ctx.limits.block: name must be a string");
+  if (typeof forMs === "number" && forMs >= 0 && forMs <= LIMIT_LIMITS.blockMs)
+    return { kind: "block", name, forMs: Math.ceil(forMs) };
+  throw new TypeError("ctx.limits.block: forMs must be a number of milliseconds, from 0 to a day");
 }
 
 export function validateDate(date: unknown): number {

@@ -141,7 +141,7 @@ function betweenSteps({ scope }: Run, method: string, ...names: string[]): Scope
 }
 
 /** An `async` function would hide the call's own promise. */
-function guarded(call: () => Promise<unknown>): Promise<never> {
+export function guarded(call: () => Promise<unknown>): Promise<never> {
   try {
     return call() as Promise<never>;
   } catch (error) {

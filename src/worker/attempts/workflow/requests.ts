@@ -56,6 +56,11 @@ export function read<Value>(run: Run, send: () => Promise<Value>): Promise<Value
   return send().finally(() => (scope.turn = currentTurn()));
 }
 
+/** Like `read`, for a request that a replay must not repeat. */
+export function sendUnlessReplayed(run: Run, send: () => Promise<void>): Promise<void> {
+  return read(run, () => (run.isReplaying ? Promise.resolve() : send()));
+}
+
 /** Lists up to `limit` tasks, and fetches their pages on demand. */
 export async function* related(
   run: Run,
