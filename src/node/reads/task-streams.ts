@@ -79,16 +79,15 @@ export class TaskStreams {
     }
   }
 
-  /** A task that seems to be missing or finished may just have been submitted or retried. */
+  /** A task that seems to be missing may just have been submitted. */
   async #pages({ streams, within }: ReadStreamsRequest, verifies: boolean): Promise<StreamPage[]> {
     const read = (index: number): Promise<StreamPage[]> =>
       this.#node.redis.streams
         .read(this.#callAt(index, within), streams, verifies)
         .catch(throwApiError);
     const pages = await read(0);
-    const mayBeStale = ({ problem, ended, items }: StreamPage, at: number): boolean =>
-      problem?.code === "not_found" || (ended && (items.length === 0 || streams[at]?.after === ""));
-    return pages.some(mayBeStale) ? read(await this.#reads.waitForAcknowledged()) : pages;
+    const hasMissing = pages.some(({ problem }) => problem?.code === "not_found");
+    return hasMissing ? read(await this.#reads.waitForAcknowledged()) : pages;
   }
 
   /** A Redis that is being rebuilt would repeat old statuses. */

@@ -2,6 +2,7 @@
 import { ulid } from "ulid";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { type Client, connect, type StreamItem } from "taskmesh/client";
+import { createWorker } from "taskmesh/worker";
 import type { AppendChunksRequest } from "../../../src/gen/mesh/v1/stream_service.js";
 import { SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
 import { buildCli, cli } from "../../support/built-cli.js";
@@ -78,6 +79,34 @@ describe("live output", () => {
       ...{ type: "chunk", taskId: id, attempt: 2, chunk: { b: 1 } },
       cursor: expect.any(String) as unknown,
     });
+  });
+
+  test("continues without repeats or a restart when a workflow resumes", async () => {
+    const worker = createWorker({
+      nodes: mesh.addressOf("n1"),
+      token: tokens.admin,
+      stopOnSignals: false,
+      handlers: {
+        flow: async (_, ctx) => {
+          ctx.stream("before");
+          await ctx.step("first", () => ctx.stream("step"));
+          await ctx.waitForEvent("go");
+          ctx.stream("after");
+        },
+      },
+    });
+    await worker.start();
+    onTestFinished(() => worker.stop());
+    const { id } = await client.submit("flow", null);
+    const reader = collect(client.stream(id));
+    await reader.reach("scheduled");
+
+    await client.sendEvent(id, "go");
+
+    expect((await reader.ended).filter((value) => value !== "pending")).toEqual([
+      ...["running", "before", "step", "scheduled"],
+      ...["running", "after", "completed"],
+    ]);
   });
 
   test("serves more readers than one call holds, and ends each on its own", async () => {

@@ -66,6 +66,8 @@ export class CallAudit {
   readonly #write: (target: string, outcome: string) => void;
   readonly #items: Items<unknown, unknown>;
   readonly #isCarrier: boolean;
+  /** A worker stores live output up to 100 times a second, which would soon displace every other record. */
+  readonly #isOutput: boolean;
   /** The carried calls that have no response yet. A caller may repeat an ID. */
   readonly #carried: { readonly id: number; readonly targets: readonly string[] }[] = [];
   #targets: readonly string[] | undefined;
@@ -76,6 +78,7 @@ export class CallAudit {
     const call = callPath.slice(1);
     this.#items = ITEMS_BY_PATH[callPath] ?? SINGLE_ITEM;
     this.#isCarrier = CARRIED_PATHS.has(path);
+    this.#isOutput = path === SERVICES.streams.appendChunks.path;
     this.#write = (target, outcome) => log.write({ who, call, target, from, outcome });
   }
 
@@ -106,7 +109,7 @@ export class CallAudit {
   }
 
   onStatus(code: status): void {
-    if (this.#isCarrier && code === status.OK) return;
+    if ((this.#isCarrier || this.#isOutput) && code === status.OK) return;
     this.#writeEntries(this.#targets ?? [], code, this.#problems);
   }
 
