@@ -134,10 +134,11 @@ function recordHistory(
   let savedStep = 0;
   let hasLed = false;
   let isSaving = false;
-  machine.onApplied(({ index, term }) => {
+  machine.onApplied(({ index, term, removedQueues }) => {
     appliedTerm = term;
     hasLed ||= ledTerms.has(term);
     recorder.beginEntry(index, term, machine.lastAtMs);
+    for (const queue of removedQueues) recorder.eraseQueue(queue);
   });
   machine.onRestored(() => recorder.close(Infinity));
   const save = async (untilMs: number, depths?: TaskDepths): Promise<void> => {

@@ -86,6 +86,9 @@ export function queueHandlers(
       const [schedule] = schedules.namesOf((task) => task.queue === name);
       await queues.clear(operation, name, inUseError(name, queue, schedule));
       await names.forget(name);
+      await node.redis.history.eraseQueue(name).catch((error: unknown) => {
+        throw asUnavailable(error);
+      });
       return {};
     },
   };

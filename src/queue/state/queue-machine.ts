@@ -48,6 +48,8 @@ export interface AppliedEntry {
   readonly changesSettings: boolean;
   /** See `ExpireCommand.forgotten`. */
   readonly forgottenQueues: readonly string[];
+  /** The queues that a client has removed. */
+  readonly removedQueues: readonly string[];
 }
 
 /** The tables as of one log entry. */
@@ -163,8 +165,9 @@ export class QueueMachine implements StateMachine {
         this.#snapshotNeededAt = entry.index;
       const changesSettings = committed.batch?.commands.some(isSetting) === true;
       const forgottenQueues = committed.batch?.commands.flatMap(queuesForgottenBy) ?? [];
+      const removedQueues = committed.batch?.commands.flatMap(queuesRemovedBy) ?? [];
       const { index, term } = entry;
-      const applied = { index, term, changes, changesSettings, forgottenQueues };
+      const applied = { index, term, changes, changesSettings, forgottenQueues, removedQueues };
       for (const listener of this.#listeners) listener(applied);
     }
   }
@@ -366,4 +369,11 @@ function removesTasks(command: Command): boolean {
 
 function queuesForgottenBy({ kind }: Command): readonly string[] {
   return (kind?.$case === "expire" && kind.value.forgotten?.names) || [];
+}
+
+function queuesRemovedBy(command: Command): readonly string[] {
+  const kind = innerKind(command);
+  return kind?.$case === "configureQueue" && kind.value.removesKeys === true
+    ? [kind.value.name]
+    : [];
 }

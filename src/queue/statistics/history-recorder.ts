@@ -71,6 +71,14 @@ export class HistoryRecorder {
     this.#hold(frame);
   }
 
+  /** Drops a removed queue's series from the frames that Redis does not have yet. */
+  eraseQueue(queue: string): void {
+    this.#statistics.collect();
+    this.#open?.frame.cells.delete(SERIES.queue + queue);
+    for (const { cells } of this.#unsaved)
+      if (cells.delete(SERIES.queue + queue)) this.#unsavedCells -= 1;
+  }
+
   /** Writes the closed frames. @throws RedisUnavailable */
   async save(nowMs: number): Promise<void> {
     await this.dropSaved();

@@ -111,6 +111,19 @@ export class HistoryStore {
     return (await callRedis(() => writeScript.run(this.#redis, this.#prefix, args))) === 1;
   }
 
+  /** Deletes a queue's series. Its tasks stay in the totals, and its bytes in the catalog until they expire. */
+  async eraseQueue(queue: string): Promise<void> {
+    const revise = (): Promise<number> =>
+      callRedis(() => this.#redis.hincrby(this.#prefix + CATALOG, "revision", 1));
+    // The first revision rejects a write that is in flight, and the second invalidates cached reads.
+    await revise();
+    const steps = [...(await this.#readCatalog()).keys()].filter((key) => key.startsWith(CATALOG));
+    const erase = (key: string): Promise<number> =>
+      this.#redis.hdel(this.#prefix + key, SERIES.queue + queue);
+    await callRedis(() => Promise.all(steps.map(erase)));
+    await revise();
+  }
+
   /** @throws QueueError if the range is invalid */
   async read(
     range: HistoryRange,

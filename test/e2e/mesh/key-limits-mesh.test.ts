@@ -1,4 +1,4 @@
-// Per-key limits and order on real nodes, through leader kills and a wiped Redis.
+// Per-key limits, named limits and order on real nodes, through leader kills and a wiped Redis.
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { TaskView } from "../../support/mesh-http.js";
@@ -63,6 +63,15 @@ test("limits and order survive leader kills and a wiped Redis", { timeout: 180_0
   const blockedTask = { type: "process", data: "x", queue: "ordered", concurrencyKey: "held" };
   const head = await mesh.http.submit({ ...blockedTask, delayMs: HOUR_MS });
   const next = await mesh.http.submit(blockedTask);
+  await mesh.http.expectOk("POST", "/keys/paused/pause");
+  const paused = await mesh.http.submit({ type: "process", data: "x", concurrencyKey: "paused" });
+  const rate = { count: 100, perMs: HOUR_MS, burst: 100 };
+  await mesh.http.expectOk("PUT", "/limits/llm", { rate });
+  const metered = { type: "process", data: "x", queue: "metered", uses: { llm: 40 } };
+  await mesh.http.expectOk("POST", "/tasks/batch", [metered, metered, metered]);
+  await waitForTasks("metered", "completed", 2);
+  // A restarted node now reads the limits from its snapshot.
+  await mesh.http.expectOk("POST", "/cluster/compact");
 
   await killLeader();
   const redis = new Redis(mesh.redis.url);
@@ -91,6 +100,10 @@ test("limits and order survive leader kills and a wiped Redis", { timeout: 180_0
       .id,
     "key_concurrency",
   );
+  await waitForReason((await waitForTasks("metered", "pending", 1))[0]?.id ?? "", "limit_rate");
+  await waitForReason(paused.id, "key_paused");
+  await mesh.http.expectOk("POST", "/keys/paused/resume");
+  expect((await mesh.http.waitUntilFinished(paused.id)).status).toBe("completed");
   await waitForReason(next.id, "key_order");
   await mesh.http.expectOk("DELETE", `/tasks/${head.id}`);
   expect((await mesh.http.waitUntilFinished(next.id)).status).toBe("completed");

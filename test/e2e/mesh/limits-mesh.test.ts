@@ -1,5 +1,6 @@
 // The settings of keys, named limits and removal, through the SDK and HTTP on one node.
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import type { StatisticsJson } from "../../../src/contract/resources/statistics.js";
 import { type Client, connect, defineTasks, task } from "../../../src/sdk/client/index.js";
 import { createWorker, type HandlerContext } from "../../../src/sdk/worker/index.js";
 import { buildCli } from "../../support/built-cli.js";
@@ -48,6 +49,9 @@ const reasonsOf = async (id: string): Promise<string[]> => {
   const why = await mesh.http.expectOk<{ reasons: { code: string }[] }>("GET", `/tasks/${id}/why`);
   return why.reasons.map(({ code }) => code);
 };
+const HISTORY = "/statistics?from=1h&breakdown=true";
+const queuesIn = async (path: string): Promise<string[]> =>
+  Object.keys((await mesh.http.expectOk<StatisticsJson>("GET", path)).queues);
 const countsOf = async (queue: string) => (await client.queues.get(queue)).counts;
 
 test("a new plan applies to the backlog, and only to its tenant", async () => {
@@ -218,12 +222,12 @@ test("removing a tenant deletes its tasks, schedules and settings, and then its 
   expect(await mesh.http.expectOk("DELETE", "/keys/gone")).toEqual({ tasks: 0, schedules: 0 });
 
   await client.keys.pause("another", { queue: "leaving" });
+  await expect.poll(() => queuesIn(HISTORY), { timeout: 40_000 }).toContain("leaving");
   await client.queues.remove("leaving");
-  for (const path of ["/queues", "/keys", "/statistics"])
-    expect(JSON.stringify(await mesh.http.expectOk("GET", path))).not.toContain(
-      '"queue":"leaving"',
-    );
-  expect(JSON.stringify(await mesh.http.expectOk("GET", "/queues"))).not.toContain("leaving");
+  for (const path of ["/queues", "/keys"])
+    expect(JSON.stringify(await mesh.http.expectOk("GET", path))).not.toContain("leaving");
+  expect(await queuesIn("/statistics")).not.toContain("leaving");
+  expect(await queuesIn(HISTORY)).not.toContain("leaving");
 });
 
 test("a removal that leaves a task behind fails, and names it", async () => {

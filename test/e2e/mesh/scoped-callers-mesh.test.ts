@@ -362,6 +362,62 @@ test("a mesh with tokens and without TLS loses nothing when its leader is killed
   expect(await mesh.violations()).toEqual([]);
 });
 
+describe("keys and named limits", () => {
+  test("a scoped token changes and sees a key only in its own queues", async () => {
+    await mesh.http.expectOk("PUT", "/keys/acme", { queue: "reports", concurrency: 9 });
+    await mesh.http.expectOk("PUT", "/keys/foreign", { concurrency: 9 });
+    const foreign = await mesh.http.submit({
+      ...DELAYED_TASK,
+      queue: "reports",
+      concurrencyKey: "acme",
+    });
+    await mailHttp.submit({ ...DELAYED_TASK, queue: "mail", concurrencyKey: "acme" });
+
+    for (const [method, path, body] of [
+      ["PUT", "/keys/acme", { concurrency: 1 }],
+      ["PUT", "/keys/acme", { queue: "reports", concurrency: 1 }],
+      ["POST", "/keys/acme/pause?queue=reports"],
+      ["DELETE", "/keys/acme?queue=reports"],
+      ["DELETE", "/queues/reports"],
+    ] as const)
+      expect(codeOf(await mailHttp.call(method, path, body))).toBe("403 forbidden");
+    const paused = { key: "acme", paused: false, queues: [{ queue: "mail", paused: true }] };
+    expect(await mailHttp.expectOk("POST", "/keys/acme/pause")).toMatchObject(paused);
+    expect(await mailHttp.expectOk("GET", "/keys")).toMatchObject({ keys: [paused] });
+
+    expect(await mailHttp.expectOk("DELETE", "/keys/acme")).toEqual({ tasks: 1, schedules: 0 });
+    expect(await mesh.http.expectOk("GET", `/tasks/${foreign.id}`)).toMatchObject({
+      status: "scheduled",
+    });
+    expect(await mesh.http.expectOk("GET", "/keys/acme")).toMatchObject({
+      queues: [{ queue: "reports", concurrency: 9, paused: false }],
+    });
+  });
+
+  test("a scoped token uses, changes and sees only the limits that its scope lists", async () => {
+    const llmHttp = httpAs(tokens.add("llm", "operate:mail,llm"));
+    await waitFor("the token is loaded", () =>
+      llmHttp.expectOk("PUT", "/limits/llm", { concurrency: 1 }),
+    );
+    const task = { ...DELAYED_TASK, queue: "mail", uses: { llm: 1 } };
+
+    for (const [method, path, body] of [
+      ["POST", "/tasks", task],
+      ["PUT", "/schedules/limited", { cron: "@yearly", task: { ...task, delayMs: undefined } }],
+      ["GET", "/limits/llm"],
+      ["PUT", "/limits/llm", { concurrency: 5 }],
+      ["POST", "/limits/llm/block", { forMs: 1_000 }],
+      ["DELETE", "/limits/llm"],
+    ] as const)
+      expect(codeOf(await mailHttp.call(method, path, body))).toBe("403 forbidden");
+    expect(await mailHttp.expectOk("GET", "/limits")).toEqual({ limits: [] });
+
+    await llmHttp.submit(task);
+    expect(await llmHttp.expectOk("GET", "/limits")).toMatchObject({ limits: [{ name: "llm" }] });
+    expect(await llmHttp.expectOk("GET", "/queues")).toMatchObject({ queues: [{ name: "mail" }] });
+  });
+});
+
 test("a token can read a node's log without a quorum and without Redis", async () => {
   const { id } = await httpAs(shopToken).submit(DELAYED_TASK);
   const survivor = await mesh.leader();
