@@ -55,6 +55,8 @@ const RARE_CASES = [
 
 /** Shrunk traces of past bugs. */
 const REGRESSIONS = [
+  // A bound child never started, because its hold ended before Redis had its submission.
+  "4934",
   // Without Redis, a task that its dependency had cancelled was read as waiting.
   "200840",
   // A resend to a full Redis was rejected, although its first try had a verdict.

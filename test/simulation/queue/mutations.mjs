@@ -78,9 +78,19 @@ export const MUTATIONS = {
     "if until_ms > at_ms then",
     "if until_ms > expires_at_ms then",
   ],
+  "a bound child starts before Redis has seen its parent's failure": [
+    "leader/scheduler/parent-holds.ts",
+    "this.#proposed.has(id) || ",
+    "",
+  ],
+  "a retried parent starts before its children continue": [
+    "redis/records/task-view.ts",
+    "boundTo: state.options.isUnswept",
+    "boundTo: false",
+  ],
   "a deletion ignores relatives that need the task": [
     `${SCRIPTS}/client-commands.lua`,
-    "is_awaited(state) or is_held(state)",
+    "is_awaited(state) or is_needed(state)",
     "is_awaited(state)",
   ],
   "a suspension does not report its wake time": [

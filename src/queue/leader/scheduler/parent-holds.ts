@@ -9,14 +9,22 @@ import { failuresOf } from "./proposed-failures.js";
 /** Beyond this many unswept parents, every bound task is held. */
 export const MAX_UNSWEPT = 1_000;
 
+interface Eviction {
+  readonly queues: Set<string>;
+  /** Redis has all of its tasks once it has applied this entry. */
+  readonly index: number;
+}
+
 export class ParentHolds {
   readonly #reloadQueue: (queue: string) => void;
   /** The entry in which each task may fail, until Redis has applied it. */
   readonly #proposed = new Map<string, number>();
   #unswept = new Set<string>();
   #hasAllUnswept = false;
-  /** The queues whose tasks were removed from memory, by the task that holds them. */
-  readonly #evictedQueues = new Map<string, Set<string>>();
+  /** The tasks that were removed from memory, by the task that holds them. */
+  readonly #evictions = new Map<string, Eviction>();
+  #proposedIndex = 0;
+  #redisIndex = 0;
   #onUnswept: (() => void) | undefined;
 
   constructor(reloadQueue: (queue: string) => void) {
@@ -38,11 +46,14 @@ export class ParentHolds {
     const holder = boundTo?.ids.find((id) => this.#isHolding(id));
     if (holder === undefined) return false;
     const key = this.#hasAllUnswept ? holder : "";
-    this.#evictedQueues.set(key, (this.#evictedQueues.get(key) ?? new Set<string>()).add(queue));
+    const queues = this.#evictions.get(key)?.queues ?? new Set<string>();
+    this.#evictions.set(key, { queues: queues.add(queue), index: this.#proposedIndex });
     return true;
   }
 
+  /** Call it before the entry's assignments, even if it has no other commands. */
   recordProposed(commands: readonly Command[], index: number): void {
+    this.#proposedIndex = commands.length > 0 ? index : index - 1;
     for (const { id } of failuresOf(commands)) this.#proposed.set(id, index);
   }
 
@@ -66,6 +77,7 @@ export class ParentHolds {
 
   /** Call it after the reports up to `index` have been recorded. */
   redisReached(index: number): void {
+    this.#redisIndex = index;
     for (const [id, proposedAt] of this.#proposed)
       if (proposedAt <= index) this.#proposed.delete(id);
     this.#release();
@@ -76,9 +88,9 @@ export class ParentHolds {
   }
 
   #release(): void {
-    for (const [id, queues] of this.#evictedQueues) {
-      if (this.#isHolding(id)) continue;
-      this.#evictedQueues.delete(id);
+    for (const [id, { queues, index }] of this.#evictions) {
+      if (this.#isHolding(id) || index > this.#redisIndex) continue;
+      this.#evictions.delete(id);
       for (const queue of queues) this.#reloadQueue(queue);
     }
   }
