@@ -41,6 +41,8 @@ const COMPONENTS: Readonly<Record<string, z.ZodType>> = {
   DeadLetter: responses.deadLetter,
   Reason: responses.reason,
   Queue: responses.queue,
+  Key: responses.key,
+  NamedLimit: responses.limit,
   Schedule: responses.schedule,
   ScheduleDefinition: scheduleDefinition,
   Worker: responses.worker,
@@ -62,6 +64,13 @@ const PARAMS: Readonly<Record<string, z.ZodObject>> = {
   "/cluster/nodes/:id": z.object({ id: responses.nodeIdSchema }),
   "/chaos/nodes/:id": z.object({ id: responses.nodeIdSchema }),
   "/queues/:name": z.object({ name: name.meta({ examples: ["mail"] }) }),
+  "/keys/:key": z.object({
+    key: z
+      .string()
+      .min(1)
+      .meta({ examples: ["acme"] }),
+  }),
+  "/limits/:name": z.object({ name: name.meta({ examples: ["llm"] }) }),
   "/schedules/:name": z.object({ name: scheduleName.meta({ examples: ["nightly"] }) }),
 };
 
@@ -195,7 +204,10 @@ function successesOf(call: DescribedCall, schemas: JsonSchemas): Record<string, 
     content[mediaType] = example === undefined ? { schema } : { schema, example };
   }
   return Object.fromEntries(
-    Object.entries(statuses).map(([status, description]) => [status, { description, content }]),
+    Object.entries(statuses).map(([status, description]) => [
+      status,
+      status === "204" ? { description, type: "null" } : { description, content },
+    ]),
   );
 }
 

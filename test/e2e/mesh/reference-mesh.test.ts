@@ -51,12 +51,14 @@ async function prepare(call: string): Promise<string> {
     const schedule = { cron: "@daily", task: { type: "process" } };
     await send("PUT /schedules/{name}", "/schedules/nightly", schedule);
   }
+  if (call.includes("/limits/"))
+    await send("PUT /limits/{name}", "/limits/llm", { concurrency: 1 });
   if (call === "POST /cluster/transfer" && (await mesh.leader()) === "n3") {
     await send(call, "/cluster/transfer", { to: "n1" });
   }
   if (!call.includes("/tasks/{id}")) return "";
   const id = await submitDelayedTask();
-  if (/\/(retry|delete)$/.test(call)) await send("DELETE /tasks/{id}", `/tasks/${id}`);
+  if (/\/(retry|delete|stream)$/.test(call)) await send("DELETE /tasks/{id}", `/tasks/${id}`);
   return id;
 }
 
@@ -78,7 +80,11 @@ test("every example gets the documented response", { timeout: 240_000 }, async (
   for (const { call, path, name, bodies } of calls) {
     for (const { value } of bodies) {
       const id = await prepare(call);
-      const response = await send(call, path.replace("{id}", id).replace("{name}", name), value);
+      const response = await send(
+        call,
+        path.replace("{id}", id).replace(/{name}|{key}/, name),
+        value,
+      );
       const mismatch = findMismatch(response);
       if (mismatch !== undefined) mismatches.push(mismatch);
       if (response.status >= 300) mismatches.push(`${call}: ${response.status} ${response.text}`);

@@ -38,6 +38,7 @@ export function findMismatch({
   }
   const { statuses = { 200: "" }, response: responseSchema, text: textResponse } = described;
   if (!(status in statuses)) return `${call} does not document the status ${status}`;
+  if (status === 204) return undefined;
   if (mediaType === "application/json" && responseSchema !== undefined) {
     return findSchemaMismatch(responseSchema, JSON.parse(text), call);
   }
