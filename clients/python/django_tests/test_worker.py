@@ -40,6 +40,8 @@ def test_tasks_use_the_database_in_every_pool(start_worker: Any, pool: str) -> N
         assert tasks.cleanup.submit().result(60) == "shop"
         assert billing.cleanup.submit().result(60) == "billing"
         assert tasks.has_started.submit().result(60)
+        batch = app.submit_many(map(tasks.count_notes.submission, ["unused", "unknown"]))
+        assert [handle.result(60) for handle in batch] == [0, 0]
         earlier = sessions()
         drop_connections()
         assert sessions().isdisjoint(earlier)

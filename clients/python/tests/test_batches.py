@@ -5,14 +5,14 @@ import itertools
 import json
 import signal
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
 import pytest
 from batch_handlers import Page, Receipt, aembed, app, embed, index
-from conftest import WorkerProcess
+from conftest import WorkerProcess, eventually
 from scripted_node import Node, scripted_node
 
 from taskmesh import App, BatchItem, NonRetryableError, RefusedError, Worker, current_task
@@ -25,6 +25,7 @@ RUNNERS = {
     "asyncio": ("thread", "aembed"),
     "process": ("process", "embed"),
 }
+FENCE = 2
 numbers = itertools.count(1)
 
 
@@ -42,14 +43,14 @@ class Batched:
             fields = {"text": task} if isinstance(task, str) else task.copy()
             data = {name: fields.pop(name) for name in fields.keys() & {"text", "price", "gate"}}
             own = {"task_id": f"t{next(numbers)}", "type": self.type, "data": json.dumps(data)}
-            assigned.append(own | {"fence": 1, "attempt": 1, "batch": batch} | fields)
+            assigned.append(own | {"fence": FENCE, "attempt": 1, "batch": batch} | fields)
         self.node.outbox.put(WorkResponse(assignments={"tasks": assigned}))
         return [one["task_id"] for one in assigned]
 
     def reports(self, ids: list[str]) -> list[TaskReport]:
         reports = list(map(self.node.report, ids))
         for id in ids:
-            self.node.end(id)
+            self.node.end(id, FENCE)
         return reports
 
     def run(self, *tasks: str | dict[str, Any]) -> list[TaskReport]:
@@ -59,9 +60,10 @@ class Batched:
         self.worker.wait_for_log(f"began {' '.join(ids)}\n")
 
 
+@contextmanager
 def start_worker(runner: str, folder: Path, *options: str) -> Iterator[Batched]:
     pool, type = RUNNERS[runner]
-    options = ("-c", "1", "-P", pool, "--no-fast-takeover", *options)
+    options = ("-c", "1", "-P", pool, *options)
     with ExitStack() as stack:
         node = stack.enter_context(scripted_node(stack.enter_context(pytest.MonkeyPatch.context())))
         worker = WorkerProcess(folder / "worker.log", *options, app="batch_handlers")
@@ -72,12 +74,15 @@ def start_worker(runner: str, folder: Path, *options: str) -> Iterator[Batched]:
 def batched(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Batched]:
-    yield from start_worker(request.param, tmp_path_factory.mktemp("batched"))
+    folder = tmp_path_factory.mktemp("batched")
+    with start_worker(request.param, folder, "--no-fast-takeover") as batched:
+        yield batched
 
 
 @pytest.fixture
 def stopping(tmp_path: Path) -> Iterator[Batched]:
-    yield from start_worker("asyncio", tmp_path, "--stop-grace", "0")
+    with start_worker("asyncio", tmp_path, "--no-fast-takeover", "--stop-grace", "0") as batched:
+        yield batched
 
 
 def batch_of(report: TaskReport) -> list[str]:
@@ -145,7 +150,7 @@ def test_a_crash_splits_the_batch(batched: Batched) -> None:
 def test_a_task_that_ends_early_counts_but_is_left_out(batched: Batched) -> None:
     id = next(numbers)
     kept, cancelled = batched.assign("kept", "cancelled", id=id, size=3)
-    batched.node.end(cancelled)
+    batched.node.end(cancelled, FENCE)
     last = batched.assign("last", id=id, size=3)
 
     assert list(map(batch_of, batched.reports([kept, *last]))) == [["kept", "last"]] * 2
@@ -158,12 +163,12 @@ def test_a_batch_keeps_its_slot_until_every_task_has_ended(
     second = batched.assign({"text": "c", "gate": str(tmp_path / "open")}, "d")
     batched.wait_for_call(first)
 
-    batched.node.end(first[0])
+    batched.node.end(first[0], FENCE)
     batched.node.round_trips()
     assert f"began {second[0]}" not in batched.worker.log.read_text()
-    batched.node.end(first[1])
+    batched.node.end(first[1], FENCE)
     batched.wait_for_call(second)
-    batched.node.end(second[0])
+    batched.node.end(second[0], FENCE)
     batched.node.round_trips()
     (tmp_path / "open").touch()
 
@@ -175,6 +180,29 @@ def test_a_task_without_a_batch_runs_alone(batched: Batched) -> None:
     alone = {"text": "a", "batch": None}
 
     assert list(map(batch_of, batched.run(alone, alone))) == [["a"], ["a"]]
+
+
+def test_a_recall_returns_a_task_that_waits_for_its_batch(batched: Batched) -> None:
+    id = next(numbers)
+    recalled, kept = batched.assign({"text": "recalled", "fence": 1}, "kept", id=id, size=3)
+    batched.node.recall_index = 1
+    assert batched.node.report(recalled).handed_back == "unstarted"
+    batched.node.end(recalled)
+    last = batched.assign("last", id=id, size=3)
+
+    assert batch_of(batched.reports([kept, *last])[0]) == ["kept", "last"]
+
+
+@pytest.mark.parametrize("runner", RUNNERS)
+def test_a_lost_lease_stops_the_call(runner: str, tmp_path: Path) -> None:
+    with start_worker(runner, tmp_path) as batched:
+        ids = batched.assign({"text": "a", "gate": str(tmp_path / "never")}, "b")
+        batched.wait_for_call(ids)
+        eventually("a node witnesses the worker", lambda: batched.node.pings)
+
+        batched.node.breaks_presence = True
+
+        assert all(one.handed_back for one in batched.reports(ids))
 
 
 def test_shutdown_hands_back_every_batch(stopping: Batched, tmp_path: Path) -> None:

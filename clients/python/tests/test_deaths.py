@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from conftest import eventually
 
-from taskmesh import App, NonRetryableError, RefusedError, current_task
+from taskmesh import App, NonRetryableError, PerKey, RefusedError, current_task
 from taskmesh.testing import FakeContext, TemporaryMesh, capture, eager
 
 app = App()
@@ -75,6 +75,16 @@ def test_a_client_declares_an_alert_that_no_worker_has(taskmesh_mesh: TemporaryM
                 first.with_options(on_dead=invalid).submit()
     finally:
         client.close()
+
+
+def test_a_dead_task_holds_its_ordered_key_until_a_reset(mesh: TemporaryMesh) -> None:
+    app.queues.limit("ledger", per_key=PerKey(ordered=True))
+    entry = page.with_options(queue="ledger", concurrency_key="ada")
+    assert entry.submit("bad").wait(timeout=60).status == "dead"
+
+    mesh.reset()
+
+    assert entry.submit("good").result(timeout=60) == "good"
 
 
 def test_the_eager_mode_runs_the_alert() -> None:

@@ -19,7 +19,7 @@ GUIDE = Path(__file__).parents[3] / "docs/guide"
 @pytest.fixture
 def app(taskmesh_mesh: TemporaryMesh) -> Iterator[App]:
     app = App()
-    for name in ("remind", "reindex", "post", "invoice"):
+    for name in ("remind", "reindex", "post", "invoice", "page"):
         app.task(name=name)(lambda **_: current_task().concurrency_key)
     with taskmesh_mesh.run(app):
         yield app
@@ -54,6 +54,19 @@ def test_concurrency_keys(app: App) -> None:
         "the entries are posted", lambda: len([*app.list(type="post", status="completed")]) == 3
     )
     assert [task.result for task in app.list(type="post", order="oldest")] == ["ada", "ada", "bob"]
+
+
+def test_batches(taskmesh_mesh: TemporaryMesh) -> None:
+    async def embed(texts: list[str]) -> list[list[float]]:
+        return [[len(text)] for text in texts]
+
+    app = App(taskmesh_mesh.nodes)
+    run_blocks("batches.md", app, model=SimpleNamespace(embed=embed))
+    app.close()
+
+    with taskmesh_mesh.run(app):
+        task = eventually("it has run", lambda: app.find(type="embed", status="completed"))
+    assert task.result == [5]
 
 
 def test_priorities(app: App) -> None:

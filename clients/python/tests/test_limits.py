@@ -99,6 +99,9 @@ def test_a_handler_blocks_every_user_of_a_limit(mesh: TemporaryMesh, workflow: A
 
     app.limits.unblock("llm")
     held.result(timeout=60)
+    app.limits.block("llm", 600)
+    mesh.reset()
+    assert app.limits.get("llm").blocked_until is None
 
 
 @pytest.mark.parametrize(("workflow", "blocks"), [(back_off, 1), (aback_off, 2)])

@@ -7,9 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from conftest import eventually
 from stream_handlers import app, awrite, echo, report, stumble, write
 
-from taskmesh import Handle, RefusedError, StreamItem, UnavailableError, current_task
+from taskmesh import App, Handle, RefusedError, StreamItem, UnavailableError, current_task
 from taskmesh.gen.external_worker_service_pb2 import TaskToRun
 from taskmesh.gen.stream_service_pb2 import AppendChunksRequest
 from taskmesh.testing import FakeContext, TemporaryMesh, capture, eager
@@ -95,7 +96,7 @@ def test_the_test_helpers_stream_like_a_mesh() -> None:
     assert ctx.streamed == REPORT
 
 
-def test_a_reader_and_a_writer_outlast_an_outage(mesh: TemporaryMesh, tmp_path: Path) -> None:
+def test_a_reader_outlasts_an_outage(mesh: TemporaryMesh, tmp_path: Path) -> None:
     chunks = list(range(10))
     handle = write.submit(chunks, str(tmp_path / "healed"))
     items = iter(handle.stream())
@@ -105,6 +106,22 @@ def test_a_reader_and_a_writer_outlast_an_outage(mesh: TemporaryMesh, tmp_path: 
     (tmp_path / "healed").touch()
 
     assert chunks_of([first, *items])[:10] == chunks
+
+
+def test_a_report_waits_for_its_chunks(taskmesh_mesh: TemporaryMesh) -> None:
+    own = App()
+
+    @own.task
+    def interrupted() -> None:
+        taskmesh_mesh.kill_redis()
+        current_task().stream("during the outage")
+
+    with taskmesh_mesh.run(own) as worker:
+        handle, attempts = interrupted.submit(), worker._assignments.attempts
+        eventually("the report waits", lambda: any(one.chunk_wait for one in [*attempts.values()]))
+        taskmesh_mesh.restart_redis()
+
+        assert chunks_of(handle.stream()) == ["during the outage"]
 
 
 def test_bad_input_is_rejected(mesh: TemporaryMesh) -> None:

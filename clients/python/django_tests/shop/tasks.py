@@ -8,7 +8,7 @@ from django.core.cache import caches
 from django.db import connections, transaction
 
 from shop.models import Order
-from taskmesh import Backoff, current_task
+from taskmesh import Backoff, BatchItem, current_task
 from taskmesh.django import SoftTimeLimitExceeded, app, shared_task, task
 
 started = []
@@ -17,6 +17,11 @@ started = []
 @app.on_process_start
 def query_at_start() -> None:
     started.append((os.getpid(), Order.objects.count()))
+
+
+@app.batch(size=2, wait=60)
+def count_notes(items: list[BatchItem[str]]) -> list[int]:
+    return [Order.objects.filter(note=item.data).count() for item in items]
 
 
 @task

@@ -123,7 +123,8 @@ class TemporaryMesh:
     def reset(self) -> None:
         """Undoes the faults, deletes all schedules and cancels all unfinished tasks.
 
-        No undo runs, and rollbacks that have started are cancelled too.
+        No undo runs, and rollbacks that have started are cancelled too. It also ends the blocks of
+        limits, and deletes the dead tasks of ordered queues, which would hold their keys.
         """
         if self._has_had_faults:
             self.heal()
@@ -132,6 +133,11 @@ class TemporaryMesh:
             for schedule in list(app.schedules.list()):
                 app.schedules.delete(schedule.name)
             _cancel_all(app)
+            for limit in (one for one in app.limits.list() if one.blocked_until):
+                app.limits.unblock(limit.name)
+            ordered = [one.name for one in app.queues.list() if one.per_key and one.per_key.ordered]
+            for queue in ordered:
+                app.delete_many(queue=queue, status="dead")
 
     @contextmanager
     def run(self, app: App, **worker_options: Any) -> Iterator[Worker]:
