@@ -18,10 +18,10 @@ import { codeBlocks } from "./code-blocks.js";
 import { ShellCommand } from "./shell-command.js";
 
 const programsFolder = path.join(packageRoot, "docs/examples/recipes");
-// test/e2e/languages/python-hosts.test.ts runs the Django recipe.
+// test/e2e/languages/python-hosts.test.ts runs the Django recipe, and documents.test.ts the document service.
 const recipes = readdirSync(path.join(packageRoot, "docs/recipes"))
   .map((page) => path.parse(page).name)
-  .filter((recipe) => recipe !== "django");
+  .filter((recipe) => recipe !== "django" && recipe !== "documents");
 
 let mesh: TestMesh;
 beforeAll(async () => {
