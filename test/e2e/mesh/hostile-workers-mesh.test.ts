@@ -34,6 +34,16 @@ describe("a worker that violates the protocol", () => {
     ["an empty session", { session: "" }, "hello.session"],
     ["no types", { types: [] }, "hello.types"],
     ["too many slots", { slots: 1_000_000 }, "hello.slots"],
+    [
+      "batches of a type that it lacks",
+      { batchTypes: { items: [{ type: "other", size: 2, waitMs: 0 }] } },
+      "hello.batch_types",
+    ],
+    [
+      "too many tasks in batches",
+      { slots: 11, batchTypes: { items: [{ type: "any", size: 1_000, waitMs: 0 }] } },
+      "a size of 1 to 909 with 11 slots",
+    ],
     ["a name with a terminal escape sequence", { name: "\u001b[2J" }, "hello.name"],
     ["the SDK of a retired release", { version: "0.5.0" }, "needs 0.6.0 or later"],
   ])("is rejected for %s, with the field's name", async (_, hello, field) => {

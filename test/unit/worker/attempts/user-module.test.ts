@@ -68,6 +68,11 @@ describe("loadUserTypes", () => {
     ],
     [
       "bad_option",
+      "export default { hello: { handler: () => 1, batch: { size: 2 } } };",
+      "a node runs no batches",
+    ],
+    [
+      "bad_option",
       "export default { hello: { handler: () => 1, threads: true } };",
       '"threads" is unknown',
     ],
