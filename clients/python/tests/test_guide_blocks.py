@@ -19,7 +19,7 @@ GUIDE = Path(__file__).parents[3] / "docs/guide"
 @pytest.fixture
 def app(taskmesh_mesh: TemporaryMesh) -> Iterator[App]:
     app = App()
-    for name in ("remind", "reindex", "post", "invoice", "page"):
+    for name in ("remind", "reindex", "post", "invoice"):
         app.task(name=name)(lambda **_: current_task().concurrency_key)
     with taskmesh_mesh.run(app):
         yield app
@@ -54,6 +54,12 @@ def test_concurrency_keys(app: App) -> None:
         "the entries are posted", lambda: len([*app.list(type="post", status="completed")]) == 3
     )
     assert [task.result for task in app.list(type="post", order="oldest")] == ["ada", "ada", "bob"]
+
+
+def test_limits(app: App) -> None:
+    run_blocks("limits.md", app)
+
+    eventually("the task has taken its amount", lambda: app.limits.get("llm").used == 900)
 
 
 def test_batches(taskmesh_mesh: TemporaryMesh) -> None:

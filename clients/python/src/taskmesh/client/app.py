@@ -69,17 +69,21 @@ FALLBACK = "*"
 EXTRA_ARGUMENTS = "*args"
 
 
+type BatchFunction[D, Returned] = Callable[[list[BatchItem[D]]], Returned]
+
+
 class BatchDecorator(Protocol):
     @overload
     def __call__[D, R](
-        self,
-        function: Callable[
-            [list[BatchItem[D]]], Coroutine[Any, Any, Sequence[R | Exception] | None]
-        ],
+        self, function: BatchFunction[D, Coroutine[Any, Any, Sequence[R | Exception]]]
     ) -> Task[[D], Coroutine[Any, Any, R]]: ...
     @overload
     def __call__[D, R](
-        self, function: Callable[[list[BatchItem[D]]], Sequence[R | Exception] | None]
+        self, function: BatchFunction[D, Sequence[R | Exception]]
+    ) -> Task[[D], R]: ...
+    @overload
+    def __call__[D, R: (None, Coroutine[Any, Any, None])](
+        self, function: BatchFunction[D, R]
     ) -> Task[[D], R]: ...
 
 
