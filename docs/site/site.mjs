@@ -21,6 +21,8 @@ const INDEX_SECTION = `
 
 /** Listing the package misses these classes, because it does not export them. */
 const PYTHON_EXTRAS = [
+  "client.limits.Keys",
+  "client.limits.Limits",
   "client.options.Options",
   "client.queues.Queues",
   "client.schedules.Schedules",

@@ -157,6 +157,7 @@ export async function startTestMesh(options: TestMeshOptions = {}): Promise<Test
       const { schedules } = ownClient;
       for await (const { name } of schedules.list()) await schedules.delete(name);
       await cancelAll(requestSender(own.mesh, own.calls));
+      await endHolds(ownClient);
     },
     async stop() {
       await Promise.allSettled([
@@ -181,6 +182,14 @@ async function cancelAll(send: SendRequest): Promise<void> {
     while (request.cursor !== "");
   }
   throw new Error("reset() left unfinished tasks: stop the code that submits them");
+}
+
+/** A blocked limit, or a dead task that holds its ordered key, would stall the next test. */
+async function endHolds(client: Client): Promise<void> {
+  for await (const { name, blockedUntil } of client.limits.list())
+    if (blockedUntil !== null) await client.limits.block(name, 0);
+  for await (const { name, perKey } of client.queues.list())
+    if (perKey?.ordered === true) await client.deleteMany({ queue: name, status: "dead" });
 }
 
 /** A mesh accepts every type once it has had a fallback handler. Unlike a setting, this works with any `config`. */

@@ -57,18 +57,9 @@ test("B runs after A", async () => {
 });
 
 test("a dead task is reported with its error", async () => {
-  const watcher = run("client.watch");
+  const worker = run("onDead");
 
-  // The watch starts at an unknown time, and sees only later failures.
-  await expect
-    .poll(async () => {
-      await client.wait((await client.submit("fail", { times: 1 }, { maxAttempts: 1 })).id);
-      return watcher.output;
-    }, WAIT)
-    .toMatch(/^fail \w+ failed: attempt 1 failed/m);
-
-  const { id } = await client.submit("process", null, { requires: ["none"], deadlineMs: 100 });
-  await expect.poll(() => watcher.output, WAIT).toMatch(new RegExp(`${id} failed: .*deadline`));
+  await expect.poll(() => worker.output, WAIT).toMatch(/^fail \w+ failed: attempt 1 failed/m);
 });
 
 test("the web server reports a task's progress", async () => {

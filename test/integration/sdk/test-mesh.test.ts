@@ -33,6 +33,20 @@ test("a reset keeps one test's workers, tasks and schedules from the next", asyn
   expect((await client.submit("also-unhandled", 1)).created).toBe(true);
 }, 120_000);
 
+test("a reset ends a block, and frees an ordered key that a dead task holds", async () => {
+  const client = await mesh.connect({ timeoutMs: 60_000 });
+  const options = { queue: "ledger", concurrencyKey: "ada", maxAttempts: 1 };
+  await client.queues.limit("ledger", { perKey: { ordered: true } });
+  await client.wait((await client.submit("fail", { times: 1 }, options)).id);
+  await client.limits.set("llm", {});
+  await client.limits.block("llm", 3_600_000);
+
+  await mesh.reset();
+
+  const next = await client.submit("process", "x", { ...options, uses: { llm: 1 } });
+  expect((await client.wait(next.id)).status).toBe("completed");
+}, 120_000);
+
 test.each(["replaced", "running"])(
   "no undo runs after a reset, with a %s worker",
   async (queue) => {
