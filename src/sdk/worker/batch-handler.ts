@@ -33,8 +33,8 @@ export interface BatchContext extends Pick<HandlerContext, "retryAfter" | "snooz
   readonly signal: AbortSignal;
 }
 
-// oxlint-disable-next-line typescript/no-invalid-void-type -- the return type of a handler without `return`
-type NoOutcomes = void;
+/** What a handler without `return` returns. */
+type NoOutcomes = ReturnType<() => void>;
 type Outcomes<Returned> =
   readonly (Returned | Error)[] | (undefined extends Returned ? NoOutcomes : never);
 

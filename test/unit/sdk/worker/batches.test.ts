@@ -46,10 +46,9 @@ test("defineTasks types the data and the outcomes", () => {
       },
     },
   });
-  // @ts-expect-error a result must be a number
-  createWorker({ nodes, tasks, handlers: { count: { batch, handler: () => ["1"] } } });
-  // @ts-expect-error the results are missing
-  createWorker({ nodes, tasks, handlers: { count: { batch, handler } } });
+  expectTypeOf<() => number[]>().toExtend<BatchHandler<unknown, number>>();
+  expectTypeOf<() => string[]>().not.toExtend<BatchHandler<unknown, number>>();
+  expectTypeOf(handler).not.toExtend<BatchHandler<unknown, number>>();
 });
 
 test("runBatch returns each task's outcome, and the contexts record what the tasks report", async () => {
