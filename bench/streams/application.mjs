@@ -34,7 +34,10 @@ const readEvents = (id, onItem) =>
   new Promise((resolve, reject) => {
     const parser = createParser({ onEvent: ({ data }) => onItem(JSON.parse(data)) });
     get(`${gateway}/tasks/${id}/stream`, (response) => {
-      response.setEncoding("utf8").on("data", parser.feed).on("end", resolve);
+      response
+        .setEncoding("utf8")
+        .on("data", (text) => parser.feed(text))
+        .on("end", resolve);
     }).on("error", reject);
   });
 

@@ -124,7 +124,7 @@ export type HandlersOf<Types extends TaskTypes> = {
         ReturnedOf<Types[Name]>,
         string extends keyof Types ? HandlerContext : ContextOf<Types>
       >
-    | Batched<HandledDataOf<Types[Name]>, ReturnedOf<Types[Name]>>;
+    | (Name extends "*" ? never : Batched<HandledDataOf<Types[Name]>, ReturnedOf<Types[Name]>>);
 };
 
 /** The handler for every type that has none of its own. */

@@ -20,7 +20,7 @@ const pagesOf = (count: number, words: number): string[] =>
 
 test("the recipe quotes its programs", () => {
   const linesOf = (text: string): string[] => text.split("\n").map((line) => line.trim());
-  const files = readdirSync(folder).filter((name) => /\.(mjs|py)$/.test(name));
+  const files = readdirSync(folder).filter((name) => /\.(ts|py)$/.test(name));
   const source = files.flatMap((name) => linesOf(readFileSync(path.join(folder, name), "utf8")));
   const quoted = ["js", "python"].flatMap((language) =>
     codeBlocks(PAGE, language).flatMap(linesOf),

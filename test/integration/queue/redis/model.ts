@@ -69,6 +69,7 @@ export class TaskModel {
       case "syncSchedules":
       case "resolveOccurrences":
       case "configureQueue":
+      case "configureLimit":
       case "releaseHolds":
       case "drainNode":
       case "recordSteps":

@@ -1,21 +1,25 @@
 // A document service for many tenants: its web server, and the workflow that fans out to the Python worker.
 import { readFileSync } from "node:fs";
-import { createServer } from "node:http";
+import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import { json } from "node:stream/consumers";
-import { connect } from "taskmesh/client";
-import { createWorker, workflow } from "taskmesh/worker";
+import { connect, type DeadTask } from "taskmesh/client";
+import { createWorker, type Handler, workflow } from "taskmesh/worker";
 
-const PLANS = { free: { concurrency: null, weight: null }, pro: { concurrency: 30, weight: 4 } };
+const PLANS = new Map([
+  ["free", { concurrency: null, weight: null }],
+  ["pro", { concurrency: 30, weight: 4 }],
+]);
 const PAGE = readFileSync(new URL("page.html", import.meta.url));
 
 const client = await connect();
 await client.limits.set("llm", { rate: { count: 2_000, perMs: 1_000 }, concurrency: 200 });
 await client.queues.limit("pages", { perKey: { concurrency: 2 } });
 
-const document = workflow(async ({ data: { pages } }, ctx) => {
+const document = workflow(async ({ data }, ctx) => {
+  const pages = data as string[];
   // Children inherit the tenant's key.
-  const submitPage = (text, number) => {
-    const options = { key: String(number), onParentFailure: "cancel" };
+  const submitPage = (text: string, number: number) => {
+    const options = { key: String(number), onParentFailure: "cancel" } as const;
     const uses = { llm: text.split(" ").length };
     return Promise.all([
       ctx.submit("summarize", { number, text }, { ...options, uses }),
@@ -27,47 +31,52 @@ const document = workflow(async ({ data: { pages } }, ctx) => {
   if (children.completed < children.total) throw new Error("a page has failed");
   return { pages: pages.length };
 });
-const alert = ({ data }) => console.log(`${data.concurrencyKey}: ${data.error.message}`);
+const alert: Handler = ({ data }) => {
+  const { concurrencyKey, error } = data as DeadTask;
+  console.log(`${concurrencyKey}: ${error.message}`);
+};
 await createWorker({ handlers: { document, alert } }).start();
 
-async function changePlan(tenant, plan) {
+async function changePlan(tenant: string, plan: string): Promise<unknown> {
   if (plan === "suspended") return client.keys.pause(tenant);
-  if (!Object.hasOwn(PLANS, plan)) throw new Error("plan must be free, pro or suspended");
-  await client.keys.limit(tenant, { queue: "pages", ...PLANS[plan] });
+  if (!PLANS.has(plan)) throw new Error("plan must be free, pro or suspended");
+  await client.keys.limit(tenant, { queue: "pages", ...PLANS.get(plan) });
   return client.keys.resume(tenant);
 }
 
-async function addDocument(tenant, pages) {
+async function addDocument(tenant: string, pages: string[]): Promise<unknown> {
   const options = { concurrencyKey: tenant, maxAttempts: 1, onDead: "alert" };
-  const { id } = await client.submit("document", { pages }, options);
+  const { id } = await client.submit("document", pages, options);
   return { url: `/${encodeURIComponent(tenant)}/documents/${id}` };
 }
 
-async function sendEvents(tenant, id, request, response) {
+async function sendEvents(tenant: string, id: string, response: ServerResponse): Promise<void> {
   if ((await client.get(id)).concurrencyKey !== tenant) throw new Error("no such document");
   const closed = new AbortController();
   response.on("close", () => closed.abort());
   response.writeHead(200, { "content-type": "text/event-stream" });
-  const after = request.headers["last-event-id"];
+  const after = response.req.headersDistinct["last-event-id"]?.[0];
   for await (const item of client.stream(id, { after, descendants: true, signal: closed.signal }))
     response.write(`id: ${item.cursor}\ndata: ${JSON.stringify(item)}\n\n`);
   response.end("event: end\ndata:\n\n");
 }
 
 // A real service takes the tenant from the session, not from the path.
-async function serve(request, response) {
-  const [, tenant, resource, id, events] = request.url.split("/").map(decodeURIComponent);
-  const reply = (body) => response.end(JSON.stringify(body));
-  if (events) return sendEvents(tenant, id, request, response);
+async function serve(request: IncomingMessage, response: ServerResponse): Promise<unknown> {
+  const [, tenant = "", resource, id = "", events] = String(request.url)
+    .split("/")
+    .map(decodeURIComponent);
+  const reply = (body: unknown) => response.end(JSON.stringify(body));
+  if (events) return sendEvents(tenant, id, response);
   if (id) return response.setHeader("content-type", "text/html").end(PAGE);
   if (request.method === "DELETE") return reply(await client.keys.remove(tenant));
-  const { plan, pages } = await json(request);
+  const { plan, pages } = (await json(request)) as { plan: string; pages: string[] };
   return reply(await (resource === "plan" ? changePlan(tenant, plan) : addDocument(tenant, pages)));
 }
 
 createServer((request, response) => {
-  serve(request, response).catch((error) => {
+  serve(request, response).catch((error: unknown) => {
     if (response.headersSent) response.end();
-    else response.writeHead(400).end(error.message);
+    else response.writeHead(400).end(String(error));
   });
-}).listen(process.env.PORT ?? 3000, "127.0.0.1", () => console.log("listening"));
+}).listen(Number(process.env["PORT"] ?? 3000), "127.0.0.1", () => console.log("listening"));

@@ -1,5 +1,5 @@
 // A mock model provider. A word is a token, and a summary is the first five words in upper case.
-import { createServer } from "node:http";
+import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import { json } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -11,7 +11,7 @@ let tokens = MAX_TOKENS;
 let refilledAtMs = performance.now();
 
 /** A token bucket, as at most providers. */
-function takeTokens(count) {
+function takeTokens(count: number): boolean {
   const nowMs = performance.now();
   const refill = ((nowMs - refilledAtMs) * TOKENS_PER_SECOND) / 1_000;
   tokens = Math.min(MAX_TOKENS, tokens + refill);
@@ -21,7 +21,7 @@ function takeTokens(count) {
   return true;
 }
 
-async function summarize(text, response) {
+async function summarize(text: string, response: ServerResponse): Promise<unknown> {
   const words = text.split(" ");
   if (words.includes("FORBIDDEN")) return response.writeHead(422).end();
   if (!takeTokens(words.length)) {
@@ -35,19 +35,22 @@ async function summarize(text, response) {
   return response.end();
 }
 
-async function serve(request, response) {
+async function serve(request: IncomingMessage, response: ServerResponse): Promise<unknown> {
   const body = await json(request);
-  if (request.url === "/summarize") return summarize(body, response);
+  if (request.url === "/summarize") return summarize(body as string, response);
   if (request.url === "/embed") {
-    console.log(`embedded ${body.length}`);
-    return response.end(JSON.stringify(body.map((text) => [text.length, text.charCodeAt(0)])));
+    const texts = body as string[];
+    console.log(`embedded ${texts.length}`);
+    return response.end(JSON.stringify(texts.map((text) => [text.length, text.charCodeAt(0)])));
   }
   // Any other call stands for another application that has used this many tokens of the account.
   takeTokens(0);
-  tokens -= body;
+  tokens -= body as number;
   return response.end();
 }
 
 createServer((request, response) => {
   serve(request, response).catch(() => response.writeHead(400).end());
-}).listen(process.env.PROVIDER_PORT ?? 3001, "127.0.0.1", () => console.log("listening"));
+}).listen(Number(process.env["PROVIDER_PORT"] ?? 3001), "127.0.0.1", () =>
+  console.log("listening"),
+);
