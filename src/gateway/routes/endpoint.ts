@@ -9,7 +9,7 @@ import {
   type UnaryName,
 } from "../../contract/operations.js";
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
-import { requireNoQuery, requireNoInput } from "../http/validated.js";
+import { requireNoBody, requireNoQuery } from "../http/validated.js";
 import type { CallerMesh } from "../mesh.js";
 import type { ErrorCode } from "../openapi/error-codes.js";
 import type * as responses from "../openapi/responses.js";
@@ -101,10 +101,12 @@ export function addEndpoint<Name extends RoutedName>(
   if (handle === "manual") return;
   const changes = "changes" in OPERATIONS[name];
   const namesTask = routeOf(name).url.startsWith("/tasks/:id");
-  const rejectUndeclared = body === undefined ? requireNoInput : requireNoQuery;
   app.route({
     ...routeOf(name),
-    preHandler: preHandler ?? (query === undefined ? rejectUndeclared : []),
+    preHandler: preHandler ?? [
+      ...(body ? [] : [requireNoBody]),
+      ...(query ? [] : [requireNoQuery]),
+    ],
     handler: (request, reply) => {
       const mesh = context.meshOf(request);
       if (namesTask && !TASK_ID.test((request.params as { id: string }).id))

@@ -9,7 +9,7 @@ import {
   isTerminal,
   WAIT_REASONS,
 } from "../../contract/resources/task.js";
-import { rejectSubmissionQuery, requireNoBody, validated } from "../http/validated.js";
+import { rejectSubmissionQuery, validated } from "../http/validated.js";
 import {
   batchQuery,
   getRequestFrom,
@@ -407,7 +407,6 @@ export const taskSection = {
       response: ({ task }) => task,
       errors: ["not_found", "already_ended"],
       query: cancelQuery,
-      preHandler: requireNoBody,
       handle: async ({ rpc, params, request, reply }) => {
         const descendants =
           validated(cancelQuery, request.query).descendants === "true" || undefined;

@@ -185,6 +185,8 @@ describe("an unsupported parameter", () => {
     ["GET", "/workers?limit=1", undefined, "limit"],
     ["GET", `/tasks/${UNKNOWN_ID}/why?depth=1`, undefined, "depth"],
     ["DELETE", `/tasks/${UNKNOWN_ID}?force=true`, undefined, "force"],
+    ["DELETE", "/keys/acme", '{"queue":"mail"}', "queue"],
+    ["POST", "/keys/acme/pause", '{"queue":"mail"}', "queue"],
     ["POST", "/queues/mail/pause", '{"forMs":1}', "forMs"],
     ["PUT", "/queues/mail?weight=2", "{}", "weight"],
     ["POST", "/tasks?queue=mail", '{"type":"process"}', "queue"],
