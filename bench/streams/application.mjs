@@ -20,11 +20,18 @@ const nowMs = () => Number(process.hrtime.bigint()) / 1e6;
  * @param {import("taskmesh/worker").HandlerContext} ctx
  */
 async function write(_task, ctx) {
-  const startMs = nowMs() + (Math.random() * 1_000) / rate;
-  for (let n = 0; n < chunkCount; n += 1) {
-    await sleep(Math.max(1, startMs + (n * 1_000) / rate - nowMs()));
-    ctx.stream({ n, atMs: nowMs(), text: " token" });
-  }
+  const periodMs = 1_000 / rate;
+  await sleep(Math.random() * periodMs);
+  const startMs = nowMs();
+  let n = 0;
+  await new Promise((resolve) => {
+    const timer = setInterval(() => {
+      // A late timer must not lower the rate.
+      const dueCount = Math.min(chunkCount, Math.round((nowMs() - startMs) / periodMs));
+      for (; n < dueCount; n += 1) ctx.stream({ n, atMs: nowMs(), text: " token" });
+      if (n === chunkCount) resolve(clearInterval(timer));
+    }, periodMs);
+  });
 }
 
 /** @typedef {import("taskmesh/client").StreamItem} StreamItem */
