@@ -3,11 +3,13 @@
 import asyncio
 import os
 import time
+from collections import Counter
 from pathlib import Path
 
 from taskmesh import App, Backoff, BatchItem, current_task
 
 app = App()
+TRIES: Counter[str] = Counter()
 
 
 @app.task
@@ -51,3 +53,21 @@ def report() -> None:
     ctx.stream("after")
     ctx.sleep("rest", 0.01)
     ctx.stream("last")
+
+
+@app.workflow(backoff=Backoff(0.01))
+def unsteady() -> None:
+    ctx = current_task()
+
+    def stumble_once() -> None:
+        TRIES[ctx.id] += 1
+        ctx.stream(f"try {TRIES[ctx.id]}")
+        if TRIES[ctx.id] == 1:
+            raise ConnectionError
+
+    ctx.stream("top")
+    ctx.step("draft", ctx.stream, "draft")
+    ctx.step("stumble", stumble_once)
+    ctx.stream(f"attempt {ctx.attempt}")
+    if ctx.attempt == 1:
+        raise ConnectionError

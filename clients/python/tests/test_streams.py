@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from conftest import eventually
-from stream_handlers import app, awrite, echo, report, stumble, write
+from stream_handlers import app, awrite, echo, report, stumble, unsteady, write
 
 from taskmesh import App, Handle, RefusedError, StreamItem, UnavailableError, current_task
 from taskmesh.gen.external_worker_service_pb2 import TaskToRun
@@ -70,14 +70,27 @@ def test_a_reader_resumes_after_any_item(mesh: TemporaryMesh) -> None:
         assert asyncio.run(read(item.cursor)) == items[count:]
 
 
+def output_of(handle: Handle[None]) -> list[Any]:
+    """What a reader keeps that follows `restarted`."""
+    kept: list[StreamItem] = []
+    for item in handle.stream():
+        kept = [one for one in kept if not item.restarted or one.step != item.step] + [item]
+    return chunks_of(kept)
+
+
+def test_a_try_replaces_the_output_of_its_step(mesh: TemporaryMesh) -> None:
+    assert output_of(unsteady.submit()) == ["top", "draft", "try 2", "attempt 2"]
+
+
 def assert_restarts(handle: Handle[None]) -> None:
-    seen = [one.chunk or "restart" for one in handle.stream() if one.chunk or one.restarted]
-    assert seen == ["attempt 1", "restart", "attempt 2"]
+    assert chunks_of(handle.stream()) == ["attempt 1", "attempt 2"]
+    assert output_of(handle) == ["attempt 2"]
 
 
 def assert_streams_once(handle: Handle[None]) -> None:
     assert chunks_of(handle.stream()) == REPORT
-    assert not any(item.restarted or item.type == "gap" for item in handle.stream())
+    assert output_of(handle) == REPORT
+    assert not any(item.type == "gap" for item in handle.stream())
     assert chunks_of(handle.stream(descendants=True)) == [*REPORT[:3], "from a child", *REPORT[3:]]
 
 

@@ -10,17 +10,16 @@ export type StreamItem = {
   readonly taskId: string;
   /** 0 before the first. */
   readonly attempt: number;
+  /** The workflow step that wrote the chunk, or `after:` and the name of the call that it follows. Otherwise empty. */
+  readonly step: string;
+  /** If it is true, discard the task's earlier chunks that have the same `step`. */
+  readonly restarted: boolean;
   /** Set if the token may not read the chunk or progress, which is then a placeholder. */
   readonly payloadHidden?: true;
 } & (
   | { readonly type: "chunk"; readonly chunk: unknown }
   | { readonly type: "progress"; readonly progress: unknown }
-  | {
-      readonly type: "status";
-      readonly status: TaskStatusWord;
-      /** The task runs again after a failure or interruption, so its output starts again. */
-      readonly restarted: boolean;
-    }
+  | { readonly type: "status"; readonly status: TaskStatusWord }
   /** Items may be missing here. */
   | { readonly type: "gap" }
 );
@@ -34,12 +33,7 @@ export function streamItemOf(item: WireItem): StreamItem {
     case "progress":
       return { type: "progress", ...shared, progress: JSON.parse(kind.value) };
     case "status":
-      return {
-        type: "status",
-        ...shared,
-        status: statusName[kind.value],
-        restarted: item.restarted,
-      };
+      return { type: "status", ...shared, status: statusName[kind.value] };
     case "gap":
       return { type: "gap", ...shared };
   }
@@ -55,11 +49,8 @@ export function streamItemJson(item: WireItem): string {
   return `${fields},"${kind.$case}":${kind.value.replace(/[\r\n]/g, " ")}}`;
 }
 
-function sharedFieldsOf({
-  cursor,
-  taskId,
-  attempt,
-  payloadHidden,
-}: WireItem): Omit<StreamItem, "type"> {
-  return payloadHidden ? { cursor, taskId, attempt, payloadHidden } : { cursor, taskId, attempt };
+function sharedFieldsOf(item: WireItem): Omit<StreamItem, "type"> {
+  const { cursor, taskId, attempt, step, restarted, payloadHidden } = item;
+  const fields = { cursor, taskId, attempt, step, restarted };
+  return payloadHidden ? { ...fields, payloadHidden } : fields;
 }

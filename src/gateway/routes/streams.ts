@@ -15,7 +15,7 @@ import { type RouteContext, withClientSignal } from "./context.js";
 import { type Endpoints, routeOf } from "./endpoint.js";
 
 const EXAMPLE = `id: KBMCFA.1896091200004-0
-data: {"type":"chunk","cursor":"KBMCFA.1896091200004-0","taskId":"01JD3V7Z8Q4W2N6T5R9XKBMCFA","attempt":1,"chunk":"Hello"}
+data: {"type":"chunk","cursor":"KBMCFA.1896091200004-0","taskId":"01JD3V7Z8Q4W2N6T5R9XKBMCFA","attempt":1,"step":"","restarted":false,"chunk":"Hello"}
 
 `;
 

@@ -3,6 +3,7 @@ import { requireThat } from "../../contract/errors.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { notUpgraded, VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { STREAM_LIMITS } from "../../contract/input/stream-limits.js";
+import { decodeChunk } from "../../contract/stream-chunk.js";
 import type {
   AppendChunksRequest,
   AttemptChunks,
@@ -110,8 +111,13 @@ function requireValidChunks(attempts: readonly AttemptChunks[]): void {
   for (const [at, { chunks }] of attempts.entries()) {
     for (const chunk of chunks) {
       const [field, bytes] = [`attempts.${at}.chunks`, Buffer.byteLength(chunk)];
-      requireThat(bytes <= chunkBytes, field, `must have at most ${chunkBytes} bytes each`);
-      requireThat(jsonFaultOf(chunk) === undefined, field, "must be JSON texts");
+      const { json } = decodeChunk(chunk);
+      requireThat(
+        Buffer.byteLength(json) <= chunkBytes,
+        field,
+        `must have at most ${chunkBytes} bytes each`,
+      );
+      requireThat(jsonFaultOf(json) === undefined, field, "must be JSON texts");
       [count, totalBytes] = [count + 1, totalBytes + bytes];
     }
   }

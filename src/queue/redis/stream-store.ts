@@ -1,5 +1,6 @@
 // Writes and reads the live output of tasks. scripts/lib/streams.lua describes how it is stored.
 import { QueueError, taskNotFound } from "../../contract/errors.js";
+import { decodeChunk } from "../../contract/stream-chunk.js";
 import type {
   AttemptChunks,
   StreamItem,
@@ -93,7 +94,12 @@ export class StreamStore extends Keyspace {
         kind: this.#kind(taskId, fields),
         restarted: fields[STREAM_ITEM.IS_RESTART] === true,
         payloadHidden: false,
+        step: "",
       };
+      if (item.kind?.$case === "chunk") {
+        const { json, step, restarted } = decodeChunk(item.kind.value);
+        [item.kind.value, item.step, item.restarted] = [json, step, restarted];
+      }
       // Each missing chunk of a descendant is a gap of its own.
       if (isGapOf(taskId, item) && isGapOf(taskId, items.at(-1))) items.pop();
       items.push(item);

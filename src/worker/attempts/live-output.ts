@@ -1,12 +1,18 @@
-// Numbers the chunks of `ctx.stream`, and drops those that only repeat an earlier run.
+// Numbers the chunks of `ctx.stream`, drops those that only repeat an earlier run, and marks those that replace others.
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { STREAM_LIMITS } from "../../contract/input/stream-limits.js";
+import { encodeChunk } from "../../contract/stream-chunk.js";
 import type { PlacedAttempt } from "./executor/handler-place.js";
 import type { HandlerRun } from "./handler-run.js";
 import { jsonText } from "./outcome.js";
+import type { Scope } from "./workflow/scope.js";
+import type { StepTry } from "./workflow/step-try.js";
 
 interface Chunk {
   readonly json: string;
+  readonly step: string;
+  /** Undefined outside steps. */
+  readonly stepTry: StepTry | undefined;
   /** It precedes the first call of a resumed task, so it is replayed if the task has a journal. */
   readonly isEarly: boolean;
 }
@@ -17,6 +23,8 @@ export class LiveOutput {
   readonly #attempt: PlacedAttempt;
   readonly #run: HandlerRun;
   readonly #held: Chunk[] = [];
+  /** The try that last wrote under each name. */
+  readonly #writers = new Map<string, StepTry | undefined>();
   #hasJournal: boolean | undefined;
   #count = 0;
 
@@ -27,11 +35,14 @@ export class LiveOutput {
 
   write(json: string): void {
     const workflow = this.#run.usedWorkflow;
-    if (workflow?.isReplaying === true) return;
+    const scope = workflow?.scope;
+    // A try that has timed out must not write into the output of the next.
+    if (workflow?.isReplaying === true || scope?.step?.isLive === false) return;
     const isEarly = this.#attempt.assignment.resumed === true && !workflow?.ledger.response;
     if (isEarly && this.#hasJournal === undefined) this.holding ??= this.#readJournal();
-    if (this.holding === undefined) this.#send({ json, isEarly });
-    else this.#held.push({ json, isEarly });
+    const chunk = { json, step: stepOf(scope), stepTry: scope?.step, isEarly };
+    if (this.holding === undefined) this.#send(chunk);
+    else this.#held.push(chunk);
   }
 
   /** It does not use the workflow's read, whose failure would fail the task. */
@@ -44,11 +55,21 @@ export class LiveOutput {
     for (const chunk of this.#held.splice(0)) this.#send(chunk);
   }
 
-  #send({ json, isEarly }: Chunk): void {
+  #send({ json, step, stepTry, isEarly }: Chunk): void {
     if (isEarly && this.#hasJournal === true) return;
-    this.#attempt.listener.chunk(this.#count, json);
+    const restarted = this.#writers.has(step)
+      ? this.#writers.get(step) !== stepTry
+      : this.#attempt.assignment.resumed === true;
+    this.#writers.set(step, stepTry);
+    this.#attempt.listener.chunk(this.#count, encodeChunk({ json, step, restarted }));
     this.#count += 1;
   }
+}
+
+/** Names the code that runs again as a whole: a step, or what follows a call. */
+function stepOf(scope: Scope | undefined): string {
+  if (scope?.step !== undefined) return scope.step.step.name;
+  return scope?.latest === undefined ? (scope?.prefix ?? "") : `after:${scope.latest.name}`;
 }
 
 /** @throws TypeError for a chunk that the mesh would reject */

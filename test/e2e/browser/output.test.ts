@@ -10,7 +10,7 @@ const WAIT = { timeout: WAIT_TIMEOUT_MS };
 describe.skipIf(chromiumPath === undefined)("live output in a browser (needs chromium)", () => {
   const fixture = useDashboard({ nodes: 1 });
 
-  test("grows, survives a reload, marks a restart and stops at the end", async () => {
+  test("grows, survives a reload, starts again with a retry and stops at the end", async () => {
     const { http, ports } = fixture.mesh;
     await expect.poll(() => http.supportsVersion(SUPPORTED_VERSION)).toBe(true);
     const tasks = new StreamingTasks({ nodes: `127.0.0.1:${String(ports[1])}` });
@@ -27,13 +27,12 @@ describe.skipIf(chromiumPath === undefined)("live output in a browser (needs chr
     await page.reload();
     first.write(" fox", { tokens: 4 });
     first.fail();
+    await expect.poll(output, WAIT).toBe('The <b>quick brown fox\n{"tokens":4}\n');
     await http.waitUntilFinished(id);
     await http.expectOk("POST", `/tasks/${id}/retry`);
     const second = await tasks.attemptOf(id);
     second.write("A lazy dog");
-    await expect
-      .poll(output, WAIT)
-      .toMatch(/^The <b>quick brown fox\n\{"tokens":4\}\n+Restarted, attempt 1\nA lazy dog$/);
+    await expect.poll(output, WAIT).toBe("A lazy dog");
     expect(await window.accessibilityViolations()).toEqual([]);
 
     const [code] = codeBlocks("guide/streams.md", "js");

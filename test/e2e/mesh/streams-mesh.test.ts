@@ -76,7 +76,7 @@ describe("live output", () => {
       ...["restarted", { b: 1 }, "completed"],
     ]);
     expect(reader.items.at(-2)).toEqual({
-      ...{ type: "chunk", taskId: id, attempt: 2, chunk: { b: 1 } },
+      ...{ type: "chunk", taskId: id, attempt: 2, step: "", restarted: true, chunk: { b: 1 } },
       cursor: expect.any(String) as unknown,
     });
   });
@@ -107,6 +107,47 @@ describe("live output", () => {
       ...["running", "before", "step", "scheduled"],
       ...["running", "after", "completed"],
     ]);
+  });
+
+  test("has exactly the output that counted, for a reader that follows `restarted`", async () => {
+    const runs = { snoozer: 0, step: 0, flow: 0 };
+    const backoff = { type: "fixed", delayMs: 0 } as const;
+    const worker = createWorker({
+      ...{ nodes: mesh.addressOf("n1"), token: tokens.admin, stopOnSignals: false },
+      log: () => undefined,
+      handlers: {
+        snoozer: (_, ctx) => {
+          if (++runs.snoozer === 3) return;
+          ctx.stream("discarded");
+          ctx.snooze(0);
+        },
+        unsteady: async (_, ctx) => {
+          ctx.stream("top");
+          await ctx.step("a", () => ctx.stream("A"));
+          ctx.stream("between");
+          const tryB = (): void => {
+            for (const part of "xy") ctx.stream(`${part}${runs.step}`);
+            if (++runs.step === 1) throw new Error("the step broke");
+          };
+          await ctx.step("b", tryB, { backoff });
+          ctx.stream(`end${runs.flow}`);
+          if (++runs.flow === 1) throw new Error("the run broke");
+        },
+      },
+    });
+    await worker.start();
+    onTestFinished(() => worker.stop());
+    const outputOf = async (type: string): Promise<unknown[]> => {
+      let kept: StreamItem[] = [];
+      for await (const item of client.stream((await client.submit(type, null, { backoff })).id)) {
+        if (item.restarted) kept = kept.filter(({ step }) => step !== item.step);
+        if (item.type === "chunk") kept.push(item);
+      }
+      return kept.map(valueOf);
+    };
+
+    expect(await outputOf("snoozer")).toEqual([]);
+    expect(await outputOf("unsteady")).toEqual(["top", "A", "between", "x1", "y1", "end1"]);
   });
 
   test("serves more readers than one call holds, and ends each on its own", async () => {

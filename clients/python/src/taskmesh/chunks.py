@@ -20,3 +20,16 @@ def chunk_of(value: Any) -> bytes:
     if text.count("[") + text.count("{") > MAX_JSON_DEPTH and is_too_deep(text):
         raise ValueError(f"chunk {DEPTH_RULE}")
     return chunk
+
+
+def with_step(chunk: bytes, step: str, restarted: bool) -> bytes:
+    """Adds the line that the mesh expects before the JSON."""
+    return f"{'!' if restarted else '='}{step}\n".encode() + chunk if step or restarted else chunk
+
+
+def fields_of(chunk: bytes) -> dict[str, Any]:
+    """Reverses `with_step`, as the mesh does for a `StreamItem`."""
+    line, _, text = (
+        chunk.decode().partition("\n") if chunk[0] in b"!=" else ("", "", chunk.decode())
+    )
+    return {"chunk": text, "step": line[1:], "restarted": line.startswith("!")}

@@ -209,7 +209,7 @@ class LocalMesh(MemoryMesh):
             stored.attempts += 1
             stored.status, stored.started_at_ms = pb.TASK_STATUS_RUNNING, now_ms()
             record = stored.history.add(attempt=stored.attempts, started_at_ms=stored.started_at_ms)
-            self._add_item(stored, status=stored.status, restarted=stored.attempts > 1)
+            self._add_item(stored, status=stored.status)
             try:
                 stored.result = await self._attempt(task, stored, mode)
             except Exception as error:

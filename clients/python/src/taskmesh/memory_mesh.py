@@ -11,6 +11,7 @@ import time
 from collections import Counter, defaultdict
 from typing import Any
 
+from .chunks import fields_of
 from .client.app import Task
 from .client.handle import FINISHED
 from .errors import RefusedError, TaskStoppedError
@@ -146,7 +147,7 @@ class MemoryMesh(Connection):
         assigned.attempt = 1 if self._journals[stored.id].cause else stored.attempts
         assigned.resumed = True
         start_run(task, assigned, current := current_task_of(assigned))
-        current._on_chunk = lambda chunk: self._add_item(stored, chunk=chunk)
+        current._on_chunk = lambda chunk: self._add_item(stored, **fields_of(chunk))
         engine = current._worker_engine
         engine.run.replays_after = 2 ** max(0, replays - MAX_EAGER_REPLAYS).bit_length()
         engine.needs_own_loop |= replays > 0

@@ -52,8 +52,17 @@ async function follow(taskOrJobId: string, options: StreamOptions): Promise<void
 /** Strings are joined, as the parts of a text. With several tasks, each chunk has a line that names its task. */
 function itemPrinter(namesTask: boolean): (item: StreamItem) => void {
   let isInLine = false;
+  const written = new Set<string>();
   return (item) => {
     const prefix = namesTask ? `${textOf(item.taskId)}  ` : "";
+    const source = `${item.taskId} ${item.step}`;
+    if (item.restarted && written.delete(source)) {
+      if (isInLine) print();
+      isInLine = false;
+      const note = `${prefix}[${item.step === "" ? "the output" : textOf(item.step)} starts again]`;
+      printError(paint("yellow", note, process.stderr));
+    }
+    if (item.type === "chunk") written.add(source);
     if (item.type === "chunk" && typeof item.chunk === "string" && !namesTask) {
       process.stdout.write(textOf(item.chunk));
       if (item.chunk !== "") isInLine = !item.chunk.endsWith("\n");
@@ -74,7 +83,7 @@ function noteOf(item: Exclude<StreamItem, { type: "chunk" }>): string {
     case "progress":
       return `progress ${textOf(item.progress)}`;
     case "status":
-      return item.restarted ? `running again, attempt ${item.attempt}` : textOf(item.status);
+      return textOf(item.status);
     case "gap":
       return "some output may be missing";
   }

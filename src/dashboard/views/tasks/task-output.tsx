@@ -7,12 +7,12 @@ import { Section } from "./section.js";
 
 /** The page keeps the end of a longer output. */
 const MAX_CHARS = 200_000;
-const MAX_PARTS = 100;
+const MAX_PARTS = 1_000;
 const RECONNECT_MS = 3_000;
 
-/** A run of chunks, and the note that precedes it. */
+/** Consecutive chunks of one step, or a note if `step` is null. */
 interface Part {
-  readonly note: string | null;
+  readonly step: string | null;
   readonly text: string;
 }
 
@@ -24,7 +24,7 @@ export function TaskOutput({ task }: { readonly task: TaskJson }) {
   useLayoutEffect(() => {
     if (isAtEnd.current) box.current?.scrollTo(0, box.current.scrollHeight);
   }, [parts]);
-  if (parts.every(({ text }) => text === "")) return null;
+  if (parts.every(({ step }) => step === null)) return null;
   return (
     <div class="parts">
       <Section title="Output">
@@ -36,7 +36,9 @@ export function TaskOutput({ task }: { readonly task: TaskJson }) {
             isAtEnd.current = scrollHeight - scrollTop - clientHeight < 2;
           }}
         >
-          {parts.map(({ note, text }) => [note && <span class="aside">{note}</span>, text])}
+          {parts.map(({ step, text }) =>
+            step === null ? <span class="aside">{text}</span> : text,
+          )}
         </pre>
       </Section>
     </div>
@@ -82,16 +84,17 @@ function useOutput({ id, payloadHidden, finishedAt }: TaskJson): readonly Part[]
   return parts.value;
 }
 
-function withItem(parts: readonly Part[], item: StreamItem): readonly Part[] {
-  const withNote = (note: string): Part[] => [...parts.slice(1 - MAX_PARTS), { note, text: "" }];
-  if (item.type === "gap") return withNote("Some output may be missing.");
-  if (item.type === "status" && item.restarted)
-    return withNote(`Restarted, attempt ${item.attempt}`);
+function withItem(earlier: readonly Part[], item: StreamItem): readonly Part[] {
+  const { step } = item;
+  const parts = earlier.filter((part) => !item.restarted || part.step !== step).slice(-MAX_PARTS);
+  if (item.type === "gap") return [...parts, { step: null, text: "Some output may be missing." }];
   if (item.type !== "chunk") return parts;
-  const { note, text } = parts.at(-1) ?? { note: null, text: "" };
+  const text = parts.at(-1)?.step === step ? (parts.pop()?.text ?? "") : "";
   const lineBreak = text === "" || text.endsWith("\n") ? "" : "\n";
   const added =
     typeof item.chunk === "string" ? item.chunk : `${lineBreak}${JSON.stringify(item.chunk)}\n`;
-  if (text.length <= MAX_CHARS) return [...parts.slice(0, -1), { note, text: text + added }];
-  return [{ note: "Earlier output is not shown.", text: text.slice(-MAX_CHARS / 2) + added }];
+  return [
+    ...parts,
+    { step, text: (text.length > MAX_CHARS ? `…${text.slice(-MAX_CHARS / 2)}` : text) + added },
+  ];
 }

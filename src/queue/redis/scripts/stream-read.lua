@@ -72,14 +72,14 @@ local function new_page(queue, position)
 end
 
 -- A task that finished without a stream gets none. Its status has a position that precedes every entry.
-local function final_page(state, position, final_position)
+local function final_page(id, state, position, final_position)
   local page = new_page(queue_of(state[LANE]), position)
   page[STREAM_PAGE.HAS_ENDED] = true
   if position == final_position then return page end
   if string.find(position, "^b?[1-9]") or (position == "" and streams.may_have_lost(state)) then
     add(page, "0-0", streams.item(STREAM_KIND.GAP, state[ATTEMPTS]))
   end
-  add(page, final_position, streams.status_item(state))
+  add(page, final_position, streams.status_item(id, state))
   return page
 end
 
@@ -90,7 +90,7 @@ local function read_page(id, position, has_descendants)
     if not state or not may_access(queue_of(state[LANE])) then return false end
     local final_position = FINISHED_INDEX[state[STATUS]] and string.format("0-%.0f", state[FINISHED_AT])
     if final_position and (not head or position == final_position) then
-      return final_page(state, position, final_position)
+      return final_page(id, state, position, final_position)
     end
     head = streams.open(id, state)
   end

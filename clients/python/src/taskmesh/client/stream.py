@@ -33,7 +33,9 @@ class StreamItem:
     chunk: Any = field(default=None, hash=False)
     progress: Any = field(default=None, hash=False)
     status: Status | None = None
-    #: With the status `running`: the task's output starts again, so discard its earlier chunks.
+    #: The workflow step that wrote the chunk, or `after:` and the call that it follows, or empty.
+    step: str = ""
+    #: If it is true, discard the task's earlier chunks that have the same `step`.
     restarted: bool = False
     #: Whether `chunk` or `progress` is redacted because the caller may not read it.
     payload_hidden: bool = False
@@ -48,6 +50,7 @@ class StreamItem:
             chunk=json.loads(item.chunk) if item.chunk else None,
             progress=json.loads(item.progress) if item.progress else None,
             status=status_of(item.status) if item.status else None,
+            step=item.step,
             restarted=item.restarted,
             payload_hidden=item.payload_hidden,
         )

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, NoReturn, cast, overload
 from uuid import uuid4
 
-from ..chunks import chunk_of
+from ..chunks import chunk_of, with_step
 from ..errors import InvalidEventError, NonRetryableError, is_retryable
 from ..gen.task_family_pb2 import TASK_RELATION_DEPENDENCIES, ListTaskResultsRequest
 from ..gen.task_log_pb2 import TaskLogLine
@@ -84,6 +84,8 @@ class CurrentTask:
         self._has_warned_of_progress = False
         #: Receives each streamed chunk, in the handler's thread.
         self._on_chunk: Callable[[bytes], object] = bool
+        #: For each step that has streamed, its latest try. It is None outside steps.
+        self._stream_writers: dict[str, Scope | None] = {}
         #: Set once the worker has reported that the attempt timed out.
         self._timeout: TimeoutError | None = None
         #: Reported by the pool process that runs the task.
@@ -95,7 +97,8 @@ class CurrentTask:
         self._retry_on: tuple[type[BaseException], ...] | None = None
 
     def __getstate__(self) -> dict[str, Any]:
-        return {**vars(self), "_engine": None, "is_draining": bool, "_on_chunk": bool}
+        local = {"_engine": None, "is_draining": bool, "_on_chunk": bool}
+        return {**vars(self), **local, "_stream_writers": {}}
 
     @property
     def data(self) -> Any:
@@ -158,8 +161,18 @@ class CurrentTask:
         :raises ValueError: if the value is not JSON, or is too large
         """
         encoded = chunk_of(chunk)
-        if not (self._engine and self._engine.is_replaying):
+        if self._engine is None:
             self._on_chunk(encoded)
+            return
+        scope, writers = self._engine.run.caller_scope(), self._stream_writers
+        # A try that has timed out must not write into the output of the next.
+        if self._engine.is_replaying or scope.is_aborted:
+            return
+        step, writer = scope.stream_step, scope if scope.is_nested else None
+        is_resumed = self._engine.run.assigned.resumed
+        restarted = writers[step] is not writer if step in writers else is_resumed
+        writers[step] = writer
+        self._on_chunk(with_step(encoded, step, restarted))
 
     @property
     def _has_waited_for_memory(self) -> bool:

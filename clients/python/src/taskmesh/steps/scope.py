@@ -63,6 +63,13 @@ class Scope:
         self.tasks: WeakSet[Any] = WeakSet()
         self._numbers: dict[tuple[int, str], int] = {}
 
+    @property
+    def stream_step(self) -> str:
+        """Names the code that runs again as a whole: a step, or what follows a call."""
+        if self.is_nested:
+            return self.prefix.removesuffix("/")
+        return self.prefix if self.latest == f"{self.prefix}start" else f"after:{self.latest}"
+
     def claim(self, kind: int, name: str) -> tuple[str, bool]:
         """Returns the full name of a call, and whether it repeats a name."""
         number = self._numbers.get((kind, name), 0) + 1

@@ -30,12 +30,12 @@ do
     return STREAM_ITEM { KIND = kind, ATTEMPT = attempt, VALUE = value or "", IS_RESTART = false }
   end
 
-  function streams.status_item(state)
+  -- A task with a journal replays instead of starting again. Its worker marks the chunks that replace others.
+  function streams.status_item(id, state)
     local item = streams.item(STREAM_KIND.STATUS, state[ATTEMPTS], state[STATUS])
-    if state[STATUS] == RUNNING and state[HISTORY] ~= "" then
-      local history = cmsgpack.unpack(state[HISTORY])
-      item[STREAM_ITEM.IS_RESTART] = history[#history][ATTEMPT.OUTCOME] ~= ATTEMPT_OUTCOME.SUSPENDED
-    end
+    item[STREAM_ITEM.IS_RESTART] = state[STATUS] == RUNNING
+      and state[HISTORY] ~= ""
+      and call("EXISTS", KEY.STEPS .. id) == 0
     return item
   end
 
@@ -163,7 +163,7 @@ do
       write(id, head, { streams.item(STREAM_KIND.GAP, state[ATTEMPTS]) })
     end
     local changed_at = status == RUNNING and state[FENCE] or state[CHANGED]
-    streams.append(id, head, { streams.status_item(state) }, not stored and changed_at)
+    streams.append(id, head, { streams.status_item(id, state) }, not stored and changed_at)
     if status == RUNNING then append_progress(id, head) end
     return head, true
   end
@@ -211,7 +211,9 @@ do
     else
       for _, ancestor in ipairs(followed) do
         local head = streams.head_of(ancestor)
-        if head then write(ancestor, head, { as_descendant(streams.status_item(state), id, queue_of(state[LANE])) }) end
+        if head then
+          write(ancestor, head, { as_descendant(streams.status_item(id, state), id, queue_of(state[LANE])) })
+        end
       end
     end
     streams.publish()
