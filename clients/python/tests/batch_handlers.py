@@ -4,7 +4,7 @@ import asyncio
 import logging
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from pathlib import Path
@@ -51,11 +51,11 @@ def report_failures(task: CurrentTask) -> Iterator[None]:
         raise
 
 
-def is_waiting(items: list[BatchItem[Page]]) -> bool:
+def is_waiting(items: Sequence[BatchItem[Page]]) -> bool:
     return any(item.data.gate and not Path(item.data.gate).exists() for item in items)
 
 
-def outcomes_for(items: list[BatchItem[Page]]) -> list[Receipt | Exception]:
+def outcomes_for(items: Sequence[BatchItem[Page]]) -> list[Receipt | Exception]:
     texts = [item.data.text for item in items]
     if "poison" in texts:
         raise NonRetryableError("poison")
@@ -76,7 +76,7 @@ def outcomes_for(items: list[BatchItem[Page]]) -> list[Receipt | Exception]:
 
 
 @app.batch(size=4, wait=60)
-def embed(items: list[BatchItem[Page]]) -> list[Receipt | Exception]:
+def embed(items: Sequence[BatchItem[Page]]) -> list[Receipt | Exception]:
     print("began", *(item.task.id for item in items), flush=True)
     while is_waiting(items) and not current_task().is_cancelled:
         time.sleep(0.01)
@@ -84,7 +84,7 @@ def embed(items: list[BatchItem[Page]]) -> list[Receipt | Exception]:
 
 
 @app.batch(size=4, wait=60)
-async def aembed(items: list[BatchItem[Page]]) -> list[Receipt | Exception]:
+async def aembed(items: Sequence[BatchItem[Page]]) -> list[Receipt | Exception]:
     print("began", *(item.task.id for item in items), flush=True)
     while is_waiting(items):  # noqa: ASYNC110
         await asyncio.sleep(0.01)
@@ -92,5 +92,5 @@ async def aembed(items: list[BatchItem[Page]]) -> list[Receipt | Exception]:
 
 
 @app.batch(size=4, wait=0.05)
-def index(items: list[BatchItem[Page]]) -> list[Receipt | Exception]:
+def index(items: Sequence[BatchItem[Page]]) -> list[Receipt | Exception]:
     return outcomes_for(items)

@@ -4,6 +4,7 @@ import asyncio
 import os
 import time
 from collections import Counter
+from collections.abc import Sequence
 from pathlib import Path
 
 from taskmesh import App, Backoff, BatchItem, current_task
@@ -38,7 +39,7 @@ def stumble() -> None:
 
 
 @app.batch(size=2, wait=60)
-def echo(items: list[BatchItem[str]]) -> None:
+def echo(items: Sequence[BatchItem[str]]) -> None:
     for item in items:
         item.task.stream(item.data)
 

@@ -4,7 +4,7 @@ import asyncio
 import itertools
 import json
 import signal
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from decimal import Decimal
 from pathlib import Path
@@ -239,6 +239,16 @@ def test_run_batch_returns_each_outcome_and_raises_the_error_of_the_call() -> No
             run_batch(task, [Page("a"), Page("poison")])
 
 
+def test_a_handler_cannot_reorder_its_tasks() -> None:
+    @App().batch(size=2)
+    def reversing(items: Sequence[BatchItem[int]]) -> list[int]:
+        items.reverse()
+        return [item.data for item in items]
+
+    with pytest.raises(AttributeError, match="tuple"):
+        run_batch(reversing, [1, 2])
+
+
 def test_a_call_and_the_other_helpers_run_a_batch_of_one() -> None:
     expected = Receipt(Decimal(1), ["a"])
     page = Page("a", Decimal(1))
@@ -255,7 +265,7 @@ def test_a_batch_has_no_steps_and_submits_no_children() -> None:
     note = app.task(name="note")(lambda: None)
 
     @app.batch(size=2)
-    def stepping(items: list[BatchItem[str]]) -> None:
+    def stepping(items: Sequence[BatchItem[str]]) -> None:
         note.submit()
         task = items[0].task if items[0].data == "item" else current_task()
         task.step("first", print)

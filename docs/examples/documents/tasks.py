@@ -2,6 +2,7 @@
 
 import json
 import os
+from collections.abc import Sequence
 from http.client import HTTPResponse
 from urllib.error import HTTPError
 from urllib.request import urlopen
@@ -36,7 +37,7 @@ def summarize(number: int, text: str) -> str:
 
 
 @app.batch(size=50, wait=0.3, queue="embeddings")
-def embed(items: list[BatchItem[str]]) -> list[list[float]]:
+def embed(items: Sequence[BatchItem[str]]) -> list[list[float]]:
     with post("/embed", [item.data for item in items]) as response:
         vectors: list[list[float]] = json.load(response)
     return vectors

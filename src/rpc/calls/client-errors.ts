@@ -65,7 +65,8 @@ export class TaskmeshError extends Error {
   readonly retryAfterMs: number | undefined;
 
   constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
-    const remedy = REMEDIES[code];
+    // The remedy is for a task, which has an ID instead of a name.
+    const remedy = code === "not_found" && details.field === "name" ? "" : REMEDIES[code];
     super(
       remedy === "" ? message : `${message}; ${remedy}`,
       details.cause === undefined ? undefined : { cause: details.cause },

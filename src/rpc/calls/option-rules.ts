@@ -38,7 +38,7 @@ export function isOneOf(expected: object): (value: unknown) => boolean {
   return (value) => isString(value) && Object.hasOwn(expected, value);
 }
 
-export const UINT32: Rule = [isUint32, "must be a non-negative whole number"];
+export const UINT32: Rule = [isUint32, "must be a non-negative whole number below 2^32"];
 export const DURATION: Rule = [
   (value) => Number.isSafeInteger(value) && Number(value) >= 0,
   "must be a non-negative whole number of milliseconds",

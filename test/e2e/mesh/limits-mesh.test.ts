@@ -230,13 +230,42 @@ test("removing a tenant deletes its tasks, schedules and settings, and then its 
   expect(await queuesIn(HISTORY)).not.toContain("leaving");
 });
 
-test("a removal that leaves a task behind fails, and names it", async () => {
+test("a removal that leaves a task behind names it, and keeps the tenant paused", async () => {
   const needed = await client.submit("process", "", { concurrencyKey: "needed" });
   await needed.result();
   await client.submit("process", "", { after: [needed.id], delayMs: 3_600_000 });
+  await client.keys.limit("needed", { concurrency: 2 });
+  await client.keys.pause("needed");
 
   await expect(client.keys.remove("needed")).rejects.toMatchObject({
     code: "not_deletable",
     message: expect.stringContaining(needed.id) as string,
   });
+  expect(await client.keys.get("needed")).toMatchObject({ paused: true, concurrency: 2 });
+});
+
+test("a removal lets a workflow run its undos, and succeeds afterward", async () => {
+  let release = (): void => undefined;
+  const released = new Promise<void>((resolve) => (release = resolve));
+  const booking = async (_task: unknown, ctx: HandlerContext) => {
+    await ctx.step("reserve", () => 1, { undo: () => released });
+    await ctx.waitForEvent("never");
+  };
+  await startWorker({ handlers: { booking } });
+  onTestFinished(release);
+  await client.keys.limit("undoing", { concurrency: 2 });
+  const { id } = await client.submit("booking", null, { concurrencyKey: "undoing" });
+  await expect.poll(() => reasonsOf(id), POLL).toContain("waiting_for_event");
+
+  await expect(client.keys.remove("undoing")).rejects.toMatchObject({ code: "not_deletable" });
+  expect(await client.keys.get("undoing")).toMatchObject({ paused: false, concurrency: 2 });
+  release();
+  await expect.poll(async () => (await client.get(id)).status, POLL).toBe("cancelled");
+
+  expect(await client.keys.remove("undoing")).toEqual({ tasks: 1, schedules: 0 });
+  expect(await client.keys.get("undoing")).toMatchObject({ concurrency: null });
+});
+
+test("the error for an unknown limit has no remedy that is meant for a task", async () => {
+  await expect(client.limits.get("nope")).rejects.toThrow(/^there is no limit nope$/);
 });

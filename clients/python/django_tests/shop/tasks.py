@@ -1,6 +1,7 @@
 import multiprocessing
 import os
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 from asgiref.sync import sync_to_async
@@ -20,7 +21,7 @@ def query_at_start() -> None:
 
 
 @app.batch(size=2, wait=60)
-def count_notes(items: list[BatchItem[str]]) -> list[int]:
+def count_notes(items: Sequence[BatchItem[str]]) -> list[int]:
     return [Order.objects.filter(note=item.data).count() for item in items]
 
 

@@ -17,7 +17,7 @@ interface KeysOptions extends CommonOptions {
 /** Options follow the subcommand name. */
 export function keysCommand(): Command {
   return new Command("keys")
-    .description("create and rotate the keys for encryption at rest")
+    .description("create and rotate encryption keys; for concurrency keys, see `key`")
     .addCommand(
       fileCommand("new", "create and activate a key; older keys still decrypt")
         .option("--standby", "use the key only for decryption until `keys use` activates it")

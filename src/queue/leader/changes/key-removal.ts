@@ -2,6 +2,7 @@
 // does one part and returns a cursor. The mesh keeps no state in between, and a removal can start again at any time.
 import { randomUUID } from "node:crypto";
 import { QueueError } from "../../../contract/errors.js";
+import { isTerminal } from "../../../contract/resources/task.js";
 import type { RemoveKeyRequest, RemoveKeyResponse } from "../../../gen/mesh/v1/limit.js";
 import {
   type ChangeTasksRequest,
@@ -14,14 +15,12 @@ import { newOperation } from "../../../rpc/transport/operation-id.js";
 import { checkKeyScope } from "../../controls/limit-controls.js";
 import type { QueueLeader } from "../leader.js";
 
-/**
- * The pause keeps the backlog from running while it is being cancelled. The settings go before the tasks, because
- * cancelled workflows must run their undos.
- */
-const STAGES = ["pause", "schedules", "cancel", "settings", "delete", "check"] as const;
+/** The pause keeps the backlog from running while it is being cancelled. A removal that fails keeps the settings. */
+const STAGES = ["pause", "schedules", "cancel", "delete", "check", "settings"] as const;
 type Stage = (typeof STAGES)[number];
 
 const SCHEDULES_PER_CALL = 100;
+const TASKS_PER_CHECK = 100;
 
 export interface KeyRemovalParts {
   readonly leader: Pick<QueueLeader, "limits" | "schedules" | "operations">;
@@ -73,19 +72,27 @@ async function runStage(
       const page = await changeTasks({ ...change, action: TaskAction.CANCEL, descendants: true });
       return { cursor: page.nextCursor || undefined };
     }
-    case "settings":
-      await leader.limits.clearKey(request);
-      return {};
     case "delete": {
       const page = await changeTasks({ ...change, action: TaskAction.DELETE });
       return { tasks: page.ids.length, cursor: page.nextCursor || undefined };
     }
     case "check": {
       const all = ListTasksRequest.decode(new Uint8Array());
-      const page = await listTasks({ ...all, filter, cursor, limit: 1, linearizable: true });
-      if (page.tasks[0] !== undefined) throw remainingError(key, page.tasks[0].id);
-      return { cursor: page.nextCursor || undefined };
+      const page = await listTasks({
+        ...all,
+        filter,
+        cursor,
+        limit: TASKS_PER_CHECK,
+        linearizable: true,
+      });
+      if (page.tasks[0] === undefined) return { cursor: page.nextCursor || undefined };
+      if (page.tasks.some((task) => task.rollback && !isTerminal(task.status)))
+        await leader.limits.resumeKey(request);
+      throw remainingError(key, page.tasks[0].id);
     }
+    case "settings":
+      await leader.limits.clearKey(request);
+      return {};
   }
 }
 

@@ -69,7 +69,7 @@ FALLBACK = "*"
 EXTRA_ARGUMENTS = "*args"
 
 
-type BatchFunction[D, Returned] = Callable[[list[BatchItem[D]]], Returned]
+type BatchFunction[D, Returned] = Callable[[Sequence[BatchItem[D]]], Returned]
 
 
 class BatchDecorator(Protocol):

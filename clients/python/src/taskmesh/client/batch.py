@@ -25,7 +25,7 @@ MAX_WAIT_SECONDS = 60
 class BatchItem[D]:
     """One task of a batch."""
 
-    #: Restored from the handler's annotation, such as `list[BatchItem[Page]]`.
+    #: Restored from the handler's annotation, such as `Sequence[BatchItem[Page]]`.
     data: D
     #: Has the task's fields, `is_cancelled`, `progress` and `stream`.
     task: CurrentTask
@@ -40,12 +40,12 @@ class BatchContext(ObservedTask):
 
     _tasks: Sequence[CurrentTask] = ()
 
-    def items_of[D](self, items: Sequence[BatchItem[D]]) -> list[BatchItem[D]]:
-        """The handler gets a copy of the list, which it may reorder."""
+    def items_of[D](self, items: Sequence[BatchItem[D]]) -> Sequence[BatchItem[D]]:
+        """The handler gets a tuple, because sorting a list would give tasks the wrong results."""
         self._tasks = [item.task for item in items]
         # The handler's writes to the mesh must name a running attempt.
         self.name, self._engine = self._tasks[0].name, self._tasks[0]._engine
-        return list(items)
+        return tuple(items)
 
     def snooze(self, duration: Duration) -> NoReturn:
         for task in self._tasks:
@@ -70,7 +70,7 @@ class BatchHandler:
         try:
             (self._parameter,) = inspect.signature(function).bind([]).arguments
         except TypeError:
-            raise TypeError("a batch handler takes one argument: a list of BatchItem") from None
+            raise TypeError("a batch handler takes one argument: a sequence of BatchItem") from None
         self.function, self.size, self.wait_ms = function, size, milliseconds(wait)
 
     def annotation(self, name: str) -> Any:

@@ -222,7 +222,7 @@ def wire_limits(
     limits = queue_pb2.QueueLimits(per_key=_wire_per_key(per_key))
     with converting("concurrency", concurrency, "a positive integer, or None for no limit"):
         limits.MergeFrom(queue_pb2.QueueLimits(concurrency=concurrency))
-    with converting("rate", rate, "a Rate, such as Rate(10, per=1)"):
+    with converting("rate", rate, "a Rate with a count below 2**32, such as Rate(10, per=1)"):
         limits.MergeFrom(queue_pb2.QueueLimits(rate=_wire_rate(rate)))
     with converting("weight", weight, "a positive integer"):
         limits.MergeFrom(queue_pb2.QueueLimits(weight=weight))
