@@ -149,6 +149,7 @@ describe.skipIf(!hasGrpcurl)("a node's reflection service (needs grpcurl)", () =
       "mesh.v1.PresenceService",
       "mesh.v1.QueueService",
       "mesh.v1.ScheduleService",
+      "mesh.v1.StreamService",
       "mesh.v1.TaskService",
       "mesh.v1.WorkerService",
       "raft.v1.RaftService",
