@@ -157,7 +157,9 @@ def test_large_results_wait_for_earlier_ones_to_be_confirmed(node, tmp_path):
             node.assign(id, "repeat", count=500_000)
         node.assign("small", "add", a=1)
 
+        # A small report can overtake a large one.
         node.report("small")
+        node.report("b")
         assert set(node.reports) == {"a", "b", "small"}
 
         node.end("a")

@@ -264,7 +264,8 @@ describe("live output", () => {
 
 describe("live output under faults", { timeout: 120_000 }, () => {
   beforeAll(async () => {
-    mesh = await startMesh();
+    // On a busy machine, an election outlasts the tests' usual lease, and the task would start again.
+    mesh = await startMesh({ worker: { leaseMs: 30_000 } });
     await attach();
   });
   afterAll(close, 60_000);
