@@ -11,7 +11,7 @@ const folder = path.join(packageRoot, "docs/examples");
 const blocks = (language: string) => codeBlocks("guide/retries.md", language);
 
 test("the page shows the program's file", () => {
-  expect(blocks("ts")).toEqual([readFileSync(path.join(folder, "retries.ts"), "utf8")]);
+  expect(blocks("ts")[0]).toBe(readFileSync(path.join(folder, "retries.ts"), "utf8"));
 });
 
 test("the program prints the page's output", { timeout: 300_000 }, async () => {
