@@ -48,6 +48,8 @@ const RARE_CASES = [
   "1 resendInTurn:1",
   "2 resendInTurn:2",
   ...[1, 2, 3].map(journalTrace),
+  // The leader changes within the period of a named limit.
+  "105 submitLimited:0 submitLimited:1000 submitLimited:2000 changeLeader:0 changeLeader:1000",
   // No later work hides a lost wake-up.
   "1 queueEvents:1",
   "20 addJob:1 addJob:2 addFlow:3 addJob:4 addJob:5 addJob:6 promoteJob:1 promoteJob:2 cleanJobs:1",
