@@ -2,7 +2,7 @@
 import type { ComponentChildren } from "preact";
 import type { NamedLimitJson } from "../../../contract/resources/limit.js";
 import { useSubmit } from "../../components/action.js";
-import { Button } from "../../components/button.js";
+import { FormFooter } from "../../components/form-footer.js";
 import { formatNumber } from "../../components/figure.js";
 import { Field, numberOf, RateFields, rateOf } from "../rate-fields.js";
 
@@ -41,15 +41,7 @@ export function SettingsForm({
       <Field label="Concurrency" name="concurrency" value={settings?.concurrency} hint="no limit" />
       <RateFields name="rate" rate={settings?.rate ?? null} />
       {children}
-      {problem.value === null ? null : (
-        <p class="error-text" role="alert">
-          {problem.value}
-        </p>
-      )}
-      <button type="submit">Save</button>
-      <Button class="quiet" onClick={onClose}>
-        Go back
-      </Button>
+      <FormFooter problem={problem.value} onClose={onClose} />
     </form>
   );
 }

@@ -14,6 +14,7 @@ import { Field, type FieldProps, numberOf, RateFields, rateOf, rateText } from "
 import { isEmpty, pauseOrResume, queuePath, removeQueue } from "./queue.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
 import { Button } from "../../components/button.js";
+import { FormFooter } from "../../components/form-footer.js";
 import { QueueRetention } from "./queue-retention.js";
 
 const WORKER_WAIT_LABEL = "Report a missing worker after";
@@ -120,15 +121,7 @@ function LimitsForm({ queue, onClose }: LimitsFormProps) {
         </label>
       </fieldset>
       <RetentionFields retention={queue.retention} />
-      {problem.value === null ? null : (
-        <p class="error-text" role="alert">
-          {problem.value}
-        </p>
-      )}
-      <button type="submit">Save</button>
-      <Button class="quiet" onClick={onClose}>
-        Go back
-      </Button>
+      <FormFooter problem={problem.value} onClose={onClose} />
     </form>
   );
 }
