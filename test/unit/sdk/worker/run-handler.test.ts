@@ -135,7 +135,7 @@ test("a branch that continues after its run was suspended stops the task", async
   const handler: Handler = (_, ctx) =>
     Promise.all([
       new Promise<void>((open) => gates.push(open)).then(() => ctx.step("a", work)),
-      ctx.sleep("b", 1).then(() => gates.map((open) => open()).length),
+      ctx.sleep("b", 86_400_000).then(() => gates.map((open) => open()).length),
     ]);
 
   await expect(runHandler(handler, null)).rejects.toThrow("continued while its task was suspended");
