@@ -59,6 +59,16 @@ def test_chunks_arrive_in_order_while_the_task_runs(
         assert [chunks_of(one.stream()) for one in handles] == [["a"], ["b"]]
 
 
+def test_chunks_that_never_arrive_leave_a_gap(
+    mesh: TemporaryMesh, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(chunk_sender.ChunkSender, "_append", lambda *_: asyncio.sleep(0))
+    handle = write.submit([1, 2])
+    handle.result()
+
+    assert [item.status or item.type for item in handle.stream()][-2:] == ["gap", "completed"]
+
+
 def test_a_reader_resumes_after_any_item(mesh: TemporaryMesh) -> None:
     handle = write.submit([1, 2, 3])
     items = list(handle.stream())

@@ -53,4 +53,6 @@ export const RULE = {
 
   /** A task has up to 60,000 reserved records, instead of 40,000. */
   MANY_RECORDS: 9,
+  /** A stream gets a gap if it lacks the last chunks of an attempt. */
+  COUNTED_CHUNKS: 9,
 } as const;

@@ -290,6 +290,20 @@ describe("live output under faults", { timeout: 120_000 }, () => {
     expect(await reader.ended).toEqual(["running", ...Array(count).keys(), "completed"]);
   });
 
+  test("has a gap if Redis has lost only the chunks, and no other follows", async () => {
+    const { id } = await client.submit("stream", null);
+    const attempt = await tasks.attemptOf(id);
+    attempt.write("lost");
+    for await (const item of client.stream(id)) if (item.type === "chunk") break;
+
+    // As in a failover to a replica that has the assignment, and nothing later.
+    await mesh.redis.withClient(async (redis) => redis.del(await redis.keys(`*stream*:${id}`)));
+    attempt.complete();
+    await client.wait(id);
+
+    expect(await collect(client.stream(id)).ended).toEqual(["running", "gap", "completed"]);
+  });
+
   test("has a gap after Redis has lost its data, and continues", async () => {
     const { id } = await client.submit("stream", null);
     const attempt = await tasks.attemptOf(id);

@@ -79,6 +79,8 @@ export class RunningAttempts {
       if (ending.kind === "release" && ending.release.suspension !== undefined) {
         ending.release.workerStartedAtMs = worker?.hello.startedAtMs;
       }
+      if (report.chunkCount !== undefined)
+        (ending.kind === "finish" ? ending.finish : ending.release).chunkCount = report.chunkCount;
       if (!this.#endAttempt(running, ending) || worker === undefined) continue;
       if (running.assignment.batch !== undefined) continue;
       if (ending.kind === "finish" || ending.release.suspension !== undefined)

@@ -46,6 +46,7 @@ import {
   ASSIGN,
   ASSIGN_ITEM,
   CANCEL_CAUSE,
+  CHUNK_COUNT,
   CLIENT_COMMAND,
   COMMAND,
   COMMAND_KIND,
@@ -128,6 +129,7 @@ export function encodeEntries(entries: readonly CommittedEntry[]): EncodedEntrie
     for (const command of commands) writeCommand(w, command, atMs);
     w.number(version).number(w.sequence - index * MAX_TASKS_PER_ENTRY);
     w.texts(batch?.orderedQueues?.names ?? []);
+    writeChunkCounts(w, version >= RULE.COUNTED_CHUNKS ? commands : []);
   }
   return { packed: w.finish(), payloads: w.payloads };
 }
@@ -197,6 +199,18 @@ function writeCommand(w: EntryWriter, kind: RedisCommand, atMs: number): void {
       writeTransact(w, kind.value, atMs);
       break;
   }
+}
+
+function writeChunkCounts(w: PackedWriter, commands: readonly RedisCommand[]): void {
+  const counted = commands.flatMap(endingsOf).filter(({ chunkCount }) => chunkCount !== undefined);
+  w.array(counted.length * CHUNK_COUNT.LENGTH);
+  for (const { taskId, fence, chunkCount = 0 } of counted)
+    w.text(taskId).number(fence).number(chunkCount);
+}
+
+function endingsOf(kind: RedisCommand): readonly (Finish | Release)[] {
+  if (kind.$case === "finish") return kind.value.outcomes;
+  return kind.$case === "release" ? kind.value.releases : [];
 }
 
 function writeTransact(w: EntryWriter, command: TransactCommand, atMs: number): void {

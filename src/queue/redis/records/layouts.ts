@@ -10,7 +10,9 @@ export const ENTRY = record(
   "INDEX AT_MS COMMANDS VERSION",
   "SUBMISSIONS", // the number of sequences that it has used
   "ORDERED_QUEUES",
+  "CHUNK_COUNTS", // a CHUNK_COUNT for each attempt with live output that it ends
 );
+export const CHUNK_COUNT = group("ID FENCE COUNT");
 export const COMMAND_KIND = {
   SUBMIT: 1,
   ASSIGN: 2,

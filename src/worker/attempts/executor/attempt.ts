@@ -108,6 +108,8 @@ export interface AttemptOwner extends HandlerOutput {
 export class Attempt implements AttemptListener {
   readonly assignment: TaskAssignment;
   readonly taskType: RegisteredType;
+  /** Undefined unless the handler has streamed. */
+  chunkCount: number | undefined;
   #startedAtMs: number;
   /** The start time on the monotonic clock. */
   #monotonicStartMs = builtins.elapsedMs();
@@ -204,7 +206,9 @@ export class Attempt implements AttemptListener {
   }
 
   chunk(sequence: number, json: string): void {
-    if (!this.#isDone) this.#owner.chunk?.(this.assignment, sequence, json);
+    if (this.#isDone) return;
+    this.chunkCount = sequence + 1;
+    this.#owner.chunk?.(this.assignment, sequence, json);
   }
 
   async sendRequest(request: MeshRequest): Promise<MeshResponse> {

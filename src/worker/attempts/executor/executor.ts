@@ -4,13 +4,7 @@ import type { BatchType } from "../../../gen/mesh/v1/batch.js";
 import type { TaskReport } from "../../../gen/mesh/v1/worker_service.js";
 import { HighChurnMap } from "../../../platform/collections/high-churn-map.js";
 import { AbortsInFlight } from "./aborts-in-flight.js";
-import {
-  Attempt,
-  type AttemptOwner,
-  type AttemptTimes,
-  type HandlerOutput,
-  type TaskAssignment,
-} from "./attempt.js";
+import { Attempt, type AttemptOwner, type HandlerOutput, type TaskAssignment } from "./attempt.js";
 import { BatchCollector } from "./batch-collector.js";
 import type { HandlerPlace, LateFact } from "./handler-place.js";
 import type { RegisteredType, HandlerRegistry } from "./handler-registry.js";
@@ -227,11 +221,7 @@ export class Executor {
     for (const attempt of [...this.#running.values()]) {
       this.#release(attempt);
       attempt.abort("stopping");
-      this.#handBack(
-        attempt.assignment,
-        "the node stopped before the handler finished",
-        attempt.times,
-      );
+      this.#handBack(attempt.assignment, "the node stopped before the handler finished", attempt);
     }
   }
 
@@ -340,22 +330,22 @@ export class Executor {
     else if (result.kind === "handed-back" && result.reason === UNSTARTED) this.#returnPrefetched();
     else if (result.kind !== "suspended") this.#options.failed?.(attempt.assignment, result);
     if (result.kind === "failure") this.#failed += 1;
-    this.#report(attempt.assignment, attempt.times, outcomeOf(result));
+    this.#report(attempt.assignment, outcomeOf(result), attempt);
   }
 
-  /** @param times omitted if the handler did not run */
-  #handBack(assignment: TaskAssignment, reason: string, times?: AttemptTimes): void {
-    const value = times === undefined && assignment.startByMs !== undefined ? UNSTARTED : reason;
-    const reported = times ?? { startedAtMs: 0, finishedAtMs: this.#nowMs() };
-    this.#report(assignment, reported, { $case: "handedBack", value });
+  /** @param attempt omitted if the handler did not run */
+  #handBack(assignment: TaskAssignment, reason: string, attempt?: Attempt): void {
+    const value = attempt === undefined && assignment.startByMs !== undefined ? UNSTARTED : reason;
+    this.#report(assignment, { $case: "handedBack", value }, attempt);
   }
 
   #report(
     { taskId, fence }: TaskAssignment,
-    times: AttemptTimes,
     outcome: TaskReport["outcome"],
+    attempt?: Attempt,
   ): void {
-    this.#options.report({ taskId, fence, ...times, outcome });
+    const times = attempt?.times ?? { startedAtMs: 0, finishedAtMs: this.#nowMs() };
+    this.#options.report({ taskId, fence, ...times, outcome, chunkCount: attempt?.chunkCount });
   }
 
   /** Frees the slot of a finished attempt. */

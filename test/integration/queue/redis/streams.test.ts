@@ -5,6 +5,7 @@ import { describe, expect, it } from "vitest";
 import { STREAM_LIMITS } from "../../../../src/contract/input/stream-limits.js";
 import { statusName } from "../../../../src/contract/resources/task.js";
 import type { StreamItem, StreamPage } from "../../../../src/gen/mesh/v1/stream_service.js";
+import { AttemptOutcome } from "../../../../src/gen/mesh/v1/task.js";
 import { ProgressWriter } from "../../../../src/queue/redis/apply/background-writes.js";
 import { RedisBehind } from "../../../../src/queue/redis/errors.js";
 import { RedisRestorer } from "../../../../src/queue/redis/restorer.js";
@@ -355,6 +356,43 @@ describe("a stream in a Redis that fails", () => {
     expect(resumed.texts).toEqual(["gap"]);
     expect((await read("a", { after: resumed.cursor })).texts).toEqual(["gap", "next"]);
     expect((await read("a")).texts).toEqual(["running", "kept", "gap", "next"]);
+  });
+
+  it.each([
+    ["has all of them", 2, "running x y completed"],
+    ["lacks the last", 1, "running x gap completed"],
+    ["lacks all of them", 0, "running gap completed"],
+  ])("compares the reported chunks with a stream that %s", async (_, storedCount, expected) => {
+    log.version = 9;
+    await log.append(submit("a"));
+    const fence = await start("a");
+    if (storedCount > 0) await write("a", fence, 0, ...["x", "y"].slice(0, storedCount));
+
+    await log.append(finish({ ...completed("a", fence + 1), chunkCount: 9 }));
+    await log.append(finish({ ...completed("a", fence), chunkCount: 2 }));
+
+    expect((await read("a")).texts.join(" ")).toBe(expected);
+    expect(await redis.exists(log.keys.streaming)).toBe(0);
+  });
+
+  it("shows a parent the gap of a child that was released without its chunks", async () => {
+    log.version = 9;
+    await log.append(submit("root"));
+    await start("root");
+    await log.append(submit(child("a", "root")));
+    const fence = await start("a");
+    const returned = {
+      taskId: "a",
+      fence,
+      reason: AttemptOutcome.HANDED_BACK,
+      cause: "",
+      runAtMs: 0,
+    };
+
+    await log.append({ $case: "release", value: { releases: [{ ...returned, chunkCount: 1 }] } });
+
+    const { texts } = await read("root", { descendants: true });
+    expect(texts.join(" ")).toBe("running a:running a:gap a:pending");
   });
 
   it("has a gap after a rebuild, unless the task started later", async () => {

@@ -234,6 +234,7 @@ class Attempt:
             fence=self.assigned.fence,
             started_at_ms=self._started_at_ms,
             finished_at_ms=self._started_at_ms + duration_ms if self.has_started else now_ms(),
+            chunk_count=self.chunks_streamed or None,
             **outcome,
         )
         return self.report

@@ -6,7 +6,7 @@
 --- @uses keys.lua: KEY
 --- @uses ledger.lua: ledger
 --- @uses options.lua: family_of
---- @uses state.lua: FINISHED_INDEX, queue_of, read_state
+--- @uses state.lua: FINISHED_INDEX, has_fence, queue_of, read_state
 --- @defines streams
 
 local streams = { read_state = read_state } -- apply.lua reads from its working set instead
@@ -175,6 +175,23 @@ do
       update(ancestors[n])
     end
     return update(id, state)
+  end
+
+  -- Adds a gap for each attempt that is about to end without its last chunks. Redis may have lost them in a failover,
+  -- or the worker may have been unable to send them, and no later chunk would reveal that.
+  function streams.check_chunks(counts)
+    for at = 1, #counts, CHUNK_COUNT.LENGTH do
+      local id = counts[at + CHUNK_COUNT.ID]
+      local state = streams.read_state(id)
+      local head = has_fence(state, counts[at + CHUNK_COUNT.FENCE]) and streams.open(id, state)
+      if
+        head
+        and head[STREAM_HEAD.NEXT_CHUNK] < counts[at + CHUNK_COUNT.COUNT]
+        and not head[STREAM_HEAD.ENDS_IN_GAP]
+      then
+        streams.append(id, head, { streams.item(STREAM_KIND.GAP, head[STREAM_HEAD.ATTEMPT]) })
+      end
+    end
   end
 
   -- From now on, the stream also gets the statuses and progress of descendants that write no chunks.
