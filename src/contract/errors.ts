@@ -115,7 +115,8 @@ export function attemptFinishedError(taskId: string, fence: number): QueueError 
 
 /** A task that is hidden from the caller must get the same error as one that does not exist. */
 export function taskNotFound(id: string): QueueError {
-  return new QueueError("not_found", `there is no task ${id}`, { field: "id" });
+  const remedy = "check the id: finished tasks are removed after the retention period";
+  return new QueueError("not_found", `there is no task ${id}; ${remedy}`, { field: "id" });
 }
 
 /** The `field` of an "overloaded" read that has to wait for other large reads. Clients repeat it. */

@@ -8,7 +8,7 @@ import type { Task } from "../../contract/task-types/task.js";
 const REMEDIES = {
   invalid_field: "",
   unknown_type: "",
-  not_found: "check the id: finished tasks are removed after the retention period",
+  not_found: "",
   gone: "",
   not_editable: "",
   not_deletable: "",
@@ -65,8 +65,7 @@ export class TaskmeshError extends Error {
   readonly retryAfterMs: number | undefined;
 
   constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
-    // The remedy is for a task, which has an ID instead of a name.
-    const remedy = code === "not_found" && details.field === "name" ? "" : REMEDIES[code];
+    const remedy = REMEDIES[code];
     super(
       remedy === "" ? message : `${message}; ${remedy}`,
       details.cause === undefined ? undefined : { cause: details.cause },

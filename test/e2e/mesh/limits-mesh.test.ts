@@ -1,5 +1,6 @@
 // The settings of keys, named limits and removal, through the SDK and HTTP on one node.
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { NO_TASK_ID } from "../../../src/contract/presentation.js";
 import type { StatisticsJson } from "../../../src/contract/resources/statistics.js";
 import { type Client, connect, defineTasks, task } from "../../../src/sdk/client/index.js";
 import { createWorker, type HandlerContext } from "../../../src/sdk/worker/index.js";
@@ -228,6 +229,14 @@ test("removing a tenant deletes its tasks, schedules and settings, and then its 
     expect(JSON.stringify(await mesh.http.expectOk("GET", path))).not.toContain("leaving");
   expect(await queuesIn("/statistics")).not.toContain("leaving");
   expect(await queuesIn(HISTORY)).not.toContain("leaving");
+});
+
+test("the error for a missing task has the same remedy through HTTP and the SDK", async () => {
+  const remedy = "finished tasks are removed after the retention period";
+  const { body } = await mesh.http.call<{ detail: string }>("GET", `/tasks/${NO_TASK_ID}`);
+
+  expect(body.detail.split(remedy)).toHaveLength(2);
+  await expect(client.get(NO_TASK_ID)).rejects.toMatchObject({ message: body.detail });
 });
 
 test("a removal that leaves a task behind names it, and keeps the tenant paused", async () => {

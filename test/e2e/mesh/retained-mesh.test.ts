@@ -2,6 +2,7 @@
 import { Queue, Worker } from "bullmq";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { connect } from "taskmesh/client";
+import { taskNotFound } from "../../../src/contract/errors.js";
 import { NO_TASK_ID } from "../../../src/contract/presentation.js";
 import type { TaskPage } from "../../../src/contract/resources/responses.js";
 import type { WhyJson } from "../../../src/contract/resources/why.js";
@@ -113,7 +114,7 @@ test("a scoped token learns only about its own queues", async () => {
   for (const id of [first.id, NO_TASK_ID]) {
     const message = await client.cancel(id).then(() => "", String);
     expect(message).toContain(
-      `${id}; records of completed tasks reach back to ${String(own.finishedAt)}`,
+      `${taskNotFound(id).message}; records of completed tasks reach back to ${String(own.finishedAt)}`,
     );
     expect(message).not.toMatch(/billing|secret/);
   }
