@@ -22,7 +22,7 @@ import {
 import { requireUtf8Query } from "./http/validated.js";
 import type { RouteContext } from "./routes/context.js";
 import { machineReadinessOf } from "./routes/mesh-condition.js";
-import { controlNodeRoute } from "./routes/chaos.js";
+import { IdempotentCalls } from "./http/idempotency.js";
 import { dashboardRoutes } from "./routes/dashboard.js";
 import { eventRoutes } from "./routes/events.js";
 import { overviewRoutes } from "./routes/overview.js";
@@ -42,7 +42,7 @@ import { webPageCheck } from "../security/access/web-pages.js";
 /** How often to check for incomplete requests that have timed out. Node.js's default is 30 s. */
 const REQUEST_CHECK_INTERVAL_MS = 1_000;
 
-export interface ServerOptions extends Omit<RouteContext, "meshOf" | "machine"> {
+export interface ServerOptions extends Omit<RouteContext, "meshOf" | "machine" | "localCalls"> {
   readonly logger: Logger;
   readonly limits?: Partial<ServerLimits>;
 }
@@ -127,7 +127,8 @@ export function buildServer(options: ServerOptions): FastifyInstance {
   });
   const metricsText = measureRequests(app, () => certificates?.expiresAtMs);
   const machine = machineReadinessOf(options);
-  const context = { ...options, meshOf: createMeshResolver(mesh), machine };
+  const localCalls = new IdempotentCalls();
+  const context = { ...options, meshOf: createMeshResolver(mesh), machine, localCalls };
   dashboardRoutes(app, methods);
   sessionRoutes(app, { tokens: access?.tokens, mesh, cookie, lifetimeMs: config.access.sessionMs });
   for (const name of Object.keys(ENDPOINTS) as RoutedName[]) {
@@ -137,7 +138,6 @@ export function buildServer(options: ServerOptions): FastifyInstance {
   eventRoutes(app, context);
   streamRoutes(app, context);
   overviewRoutes(app, context);
-  controlNodeRoute(app, context);
   metricsRoutes(app, context, metricsText);
   referenceRoutes(app);
   return app;

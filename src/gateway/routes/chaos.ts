@@ -1,7 +1,6 @@
 // /chaos: fault injection. It impairs links and freezes or kills node processes, if the configuration allows
 // it.
 import { setTimeout as sleep } from "node:timers/promises";
-import type { FastifyInstance } from "fastify";
 import { z } from "zod";
 import { MeshRejection, unavailable } from "../../rpc/calls/mesh-rejection.js";
 import {
@@ -22,17 +21,15 @@ import {
   InvalidLinkRule,
 } from "../../rpc/links/link-rule.js";
 import { CHAOS_DISABLED } from "../../rpc/links/link-table.js";
-import { IdempotentCalls } from "../http/idempotency.js";
 import { HttpProblem, invalidField } from "../http/problem.js";
-import { requireBody } from "../http/request-body.js";
-import { validated, requireNoQuery } from "../http/validated.js";
+import { validated } from "../http/validated.js";
 import {
   NOT_SUPERVISED,
   ProcessRejection,
   type ProcessRejectionReason,
 } from "../process-control.js";
 import type { RouteContext } from "./context.js";
-import { routeOf, type Section } from "./endpoint.js";
+import type { Section } from "./endpoint.js";
 import { intBetween } from "../schemas/query-schema.js";
 
 // The request schemas of /chaos/links.
@@ -139,7 +136,6 @@ export const chaosSection = {
       errors: ["chaos_disabled"],
       handle: async ({ request, context }) => {
         const links = requireChaos(context);
-        requireBody(request.body, "a JSON object");
         const { rule, both } = linkRuleFrom(request.body);
         const setRule = (): Promise<LinkChangeResult> => links.set(rule, both);
         try {
@@ -187,7 +183,16 @@ export const chaosSection = {
         "not_ready",
         "key_reused",
       ],
-      handle: "manual",
+      handle: async ({ request, params: { id }, context }) => {
+        requireChaos(context);
+        const { processes, localCalls } = context;
+        if (processes === undefined) throw new HttpProblem(409, "not_supervised", NOT_SUPERVISED);
+        const { action, forMs } = validated(processBody, request.body);
+        return localCalls.runOnce(request, async () => {
+          await mapRejectionToProblem(processes.perform(id, action, forMs), id);
+          return { id, action };
+        });
+      },
     },
     healAll: {
       summary: "Heal every link and every node",
@@ -210,27 +215,6 @@ export const chaosSection = {
     },
   },
 } satisfies Section;
-
-/** Adds `controlNode`, which caches its responses by idempotency key. */
-export function controlNodeRoute(app: FastifyInstance, context: RouteContext): void {
-  const { processes } = context;
-  const calls = new IdempotentCalls();
-  app.post<{ Params: { id: string } }>(
-    routeOf("controlNode").url,
-    { preHandler: requireNoQuery },
-    async (request) => {
-      requireChaos(context);
-      if (processes === undefined) throw new HttpProblem(409, "not_supervised", NOT_SUPERVISED);
-      requireBody(request.body, "a JSON object");
-      const { action, forMs } = validated(processBody, request.body);
-      const { id } = request.params;
-      return calls.runOnce(request, async () => {
-        await mapRejectionToProblem(processes.perform(id, action, forMs), id);
-        return { id, action };
-      });
-    },
-  );
-}
 
 function requireChaos({ chaos }: RouteContext): LinkControl {
   if (chaos === undefined) throw new HttpProblem(403, "chaos_disabled", CHAOS_DISABLED);

@@ -6,6 +6,7 @@ import type { Config } from "../../platform/config/schema.js";
 import type { TopologyReader } from "../../platform/redis/topology.js";
 import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import type { GatewayCertificates } from "../gateway-certificates.js";
+import type { IdempotentCalls } from "../http/idempotency.js";
 import type { CallerMesh, Mesh, Registry } from "../mesh.js";
 import type { MachineReadiness } from "../overview/machine-readiness.js";
 import type { Overview } from "../overview/overview.js";
@@ -16,6 +17,8 @@ export interface RouteContext {
   readonly mesh: Mesh;
   /** For calls on behalf of a request's caller. */
   readonly meshOf: (request: FastifyRequest) => CallerMesh;
+  /** Applies `Idempotency-Key` to the calls that are not one operation in the log. */
+  readonly localCalls: IdempotentCalls;
   readonly config: Pick<
     Config,
     "mesh" | "nodes" | "tls" | "access" | "gateway" | "metrics" | "limits" | "retries"

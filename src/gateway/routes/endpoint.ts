@@ -9,6 +9,7 @@ import {
   type UnaryName,
 } from "../../contract/operations.js";
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
+import { requireBody } from "../http/request-body.js";
 import { requireNoBody, requireNoQuery } from "../http/validated.js";
 import type { CallerMesh } from "../mesh.js";
 import type { ErrorCode } from "../openapi/error-codes.js";
@@ -111,6 +112,7 @@ export function addEndpoint<Name extends RoutedName>(
       const mesh = context.meshOf(request);
       if (namesTask && !TASK_ID.test((request.params as { id: string }).id))
         return rejectTaskId(mesh);
+      if (body && !body.optional) requireBody(request.body, "a JSON object");
       const rpc = (message: object, limits?: CallLimits): Promise<unknown> =>
         mesh.call(
           name as CallableName,

@@ -11,7 +11,6 @@ import type { KeyPage, LimitList, SchemaKeys } from "../../contract/resources/re
 import { requirePresent } from "../../rpc/calls/responses.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import { invalidField } from "../http/problem.js";
-import { requireBody } from "../http/request-body.js";
 import { requireSameName, validated } from "../http/validated.js";
 import { block, keyLimit, keyPageQuery, keyQuery, namedLimit } from "../schemas/limit-schema.js";
 import type { Call, Section } from "./endpoint.js";
@@ -51,7 +50,6 @@ export const keySection = {
       response: ({ key }) => key,
       errors: ["too_many_items"],
       handle: async ({ rpc, request, params: { key } }) => {
-        requireBody(request.body, "a JSON object");
         const { queue, ...fields } = validated(keyLimit, request.body);
         const change = wireLimit(fields);
         if (change.only === "") throw invalidField("body", NO_CHANGE_RULE);
@@ -78,13 +76,14 @@ export const keySection = {
       description:
         "Deletes its schedules, tasks and settings. Unfinished tasks are cancelled first, with their descendants.",
       query: keyQuery,
+      headers: { "Idempotency-Key": "Only the same gateway recognizes a repeated key." },
       response: ({ keyRemoval }) => keyRemoval,
       errors: ["not_deletable", "redis_unavailable"],
-      handle: ({ mesh, request, params: { key } }) => {
+      handle: ({ mesh, request, params: { key }, context: { localCalls } }) => {
         const { queue = "" } = validated(keyQuery, request.query);
-        return removeKeyInParts((cursor) =>
-          mesh.call("removeKey", { key, queue, cursor, operation: newOperation(Date.now()) }),
-        );
+        const removePart = (cursor: string) =>
+          mesh.call("removeKey", { key, queue, cursor, operation: newOperation(Date.now()) });
+        return localCalls.runOnce(request, () => removeKeyInParts(removePart));
       },
     },
   },
@@ -112,7 +111,6 @@ export const limitSection = {
       response: ({ limit }) => limit,
       errors: ["too_many_items"],
       handle: async ({ rpc, request, params: { name } }) => {
-        requireBody(request.body, "a JSON object");
         const { name: nameInBody, concurrency, rate } = validated(namedLimit, request.body);
         requireSameName(name, nameInBody);
         const { limit } = await rpc({ name, ...wireLimit({ concurrency, rate }) });
@@ -132,7 +130,6 @@ export const limitSection = {
       response: ({ limit }) => limit,
       errors: ["not_found"],
       handle: async ({ rpc, request, params: { name } }) => {
-        requireBody(request.body, "a JSON object");
         const { limit } = await rpc({ name, ...validated(block, request.body) });
         return NAMED_LIMIT.value(requirePresent(limit));
       },

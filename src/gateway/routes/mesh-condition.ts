@@ -21,7 +21,7 @@ export interface MeshCondition {
   readonly machineCount: number | undefined;
 }
 
-type MeshContext = Omit<RouteContext, "meshOf" | "machine">;
+type MeshContext = Omit<RouteContext, "meshOf" | "machine" | "localCalls">;
 
 /** Reports a missing leader instead of waiting for one. */
 export async function readCondition(

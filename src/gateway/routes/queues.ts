@@ -3,7 +3,6 @@ import { namedPageQuery } from "../schemas/query-schema.js";
 import { QUEUE, wireLimits, limitPathsOf, NO_CHANGE_RULE } from "../../contract/resources/queue.js";
 import { queueLimits } from "../schemas/queue-schema.js";
 import { operationOf } from "../http/idempotency.js";
-import { requireBody } from "../http/request-body.js";
 import { invalidField } from "../http/problem.js";
 import { z } from "zod";
 import type { QueuePage, SchemaKeys } from "../../contract/resources/responses.js";
@@ -83,7 +82,6 @@ async function changeLimits({
   request,
   params: { name },
 }: Pick<Call<"updateQueue">, "mesh" | "request" | "params">) {
-  requireBody(request.body, "a JSON object");
   const {
     paused,
     name: nameInBody,

@@ -2,7 +2,6 @@
 import { requirePresent } from "../../rpc/calls/responses.js";
 import { validated } from "../http/validated.js";
 import { taskJson } from "../../contract/resources/task.js";
-import { requireBody } from "../http/request-body.js";
 import { sendJson } from "./context.js";
 import { SCHEDULE, SCHEDULE_SYNC } from "../../contract/resources/schedule.js";
 import {
@@ -64,7 +63,6 @@ export const scheduleSection = {
       response: ({ schedule }) => schedule,
       errors: ["unknown_type", "not_editable"],
       handle: async ({ rpc, request, reply, params: { name }, context: { config } }) => {
-        requireBody(request.body, "a JSON object");
         const { schedule, created } = await rpc({
           ...scheduleFrom(name, request.body, config.retries.backoff),
           ifRevision: validated(revisionQuery, request.query).ifRevision,
@@ -126,7 +124,6 @@ export const scheduleSection = {
       response: ({ scheduleSync: result }) => result,
       errors: ["unknown_type"],
       handle: async ({ rpc, request, reply, context: { config } }) => {
-        requireBody(request.body, "a JSON object");
         const response = await rpc(syncFrom(request.body, config.retries.backoff));
         return sendJson(reply, SCHEDULE_SYNC.json(response));
       },

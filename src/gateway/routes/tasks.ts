@@ -23,7 +23,6 @@ import {
   intBetween,
 } from "../schemas/query-schema.js";
 import { textOfBody, userValue } from "../http/json-body.js";
-import { requireBody } from "../http/request-body.js";
 import { submissionContext, submittedJson } from "../submissions/submission-http.js";
 import {
   batchItem,
@@ -156,7 +155,6 @@ export const taskSection = {
       errors: ["unknown_type", "gone", "outcome_unknown"],
       preHandler: rejectSubmissionQuery,
       handle: async ({ request, reply, mesh, context: { config } }) => {
-        requireBody(request.body, "a JSON object");
         const item = submissionFrom(request.body, submissionContext(request, config));
         const submitted = await mesh.submitUnordered(item);
         reply.code(submitted.created ? 201 : 200);
@@ -249,7 +247,6 @@ export const taskSection = {
         }),
       errors: ["invalid_cursor"],
       handle: async ({ rpc, request }) => {
-        requireBody(request.body, "a JSON object");
         const selection = selectionFrom(validated(previewBody, request.body));
         const page = selection
           ? await rpc(selection)
@@ -383,7 +380,6 @@ export const taskSection = {
       response: ({ task }) => task,
       errors: ["not_found", "not_editable", "already_ended"],
       handle: async ({ rpc, params, request, reply }) => {
-        requireBody(request.body, "a JSON object");
         const { ifRevision } = validated(revisionQuery, request.query);
         const { task } = await rpc({ ...editFrom(params.id, request.body), ifRevision });
         return sendJson(reply, taskJson(requirePresent(task)));
@@ -470,7 +466,6 @@ function selectionFrom(parsed: z.output<typeof previewBody>) {
 }
 
 async function changeTasks({ rpc, mesh, request }: Call<"changeTasks">): Promise<object> {
-  requireBody(request.body, "a JSON object");
   const { dryRun, limit = 0, ...parsed } = validated(taskActionBody, request.body);
   const selection = selectionFrom(parsed);
   if (selection === undefined) return { count: 0, ids: dryRun ? undefined : [], nextCursor: null };

@@ -231,6 +231,20 @@ test("removing a tenant deletes its tasks, schedules and settings, and then its 
   expect(await queuesIn(HISTORY)).not.toContain("leaving");
 });
 
+test("a removal that is repeated with its Idempotency-Key keeps the tasks submitted since", async () => {
+  const submit = () => client.submit("process", "", { concurrencyKey: "back", delayMs: 3_600_000 });
+  const remove = async (): Promise<unknown> => {
+    const request = { method: "DELETE", headers: { "idempotency-key": "offboarding" } };
+    return (await fetch(`${mesh.http.url}/keys/back`, request)).json();
+  };
+  await submit();
+  expect(await remove()).toEqual({ tasks: 1, schedules: 0 });
+  const later = await submit();
+
+  expect(await remove()).toEqual({ tasks: 1, schedules: 0 });
+  expect((await client.get(later.id)).status).toBe("scheduled");
+});
+
 test("the error for a missing task has the same remedy through HTTP and the SDK", async () => {
   const remedy = "finished tasks are removed after the retention period";
   const { body } = await mesh.http.call<{ detail: string }>("GET", `/tasks/${NO_TASK_ID}`);
