@@ -107,14 +107,10 @@ const TOKEN_CHANGE_TIMEOUT_MS = 8_000;
 /** For calls that read every task. */
 const FULL_READ_TIMEOUT_MS = 600_000;
 
+const CHANGE = { right: "operate", runsOn: "leader", changes: true } as const;
+const SLOW_CHANGE = { ...CHANGE, tryMs: SLOW_ATTEMPT_TIMEOUT_MS } as const;
 /** A change that can wait for Redis, or for workers to return their tasks. */
-const SETTINGS_CHANGE = {
-  right: "operate",
-  runsOn: "leader",
-  changes: true,
-  tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
-  sinceVersion9: true,
-} as const;
+const SETTINGS_CHANGE = { ...SLOW_CHANGE, sinceVersion9: true } as const;
 const SETTINGS_READ = { right: "read", runsOn: "leader", sinceVersion9: true } as const;
 
 /** Operations that nodes serve, by RPC name. */
@@ -238,14 +234,7 @@ export const RPCS = {
     scans: true,
     tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
   },
-  changeTasks: {
-    route: "POST /tasks/actions",
-    right: "operate",
-    scope: "custom",
-    runsOn: "leader",
-    changes: true,
-    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
-  },
+  changeTasks: { route: "POST /tasks/actions", scope: "custom", ...SLOW_CHANGE },
   watchTasks: { right: "read", scope: "custom", runsOn: "any" },
   appendChunks: {
     right: "operate",
@@ -263,47 +252,15 @@ export const RPCS = {
     scope: "filter",
     runsOn: "any",
   },
-  retryDeadLetters: {
-    route: "POST /dead-letters/retry",
-    right: "operate",
-    scope: "custom",
-    runsOn: "leader",
-    changes: true,
-    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
-  },
-  dropDeadLetters: {
-    route: "DELETE /dead-letters",
-    right: "operate",
-    scope: "custom",
-    runsOn: "leader",
-    changes: true,
-    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
-  },
+  retryDeadLetters: { route: "POST /dead-letters/retry", scope: "custom", ...SLOW_CHANGE },
+  dropDeadLetters: { route: "DELETE /dead-letters", scope: "custom", ...SLOW_CHANGE },
 
   listQueues: { route: "GET /queues", right: "read", scope: "custom", runsOn: "leader" },
   getQueue: { route: "GET /queues/:name", right: "read", scope: "queue", runsOn: "leader" },
   streamQueueReads: { right: "read", scope: "none", runsOn: "any", carries: "getQueue" },
-  limitQueue: {
-    route: "PUT /queues/:name",
-    right: "operate",
-    scope: "queue",
-    runsOn: "leader",
-    changes: true,
-  },
-  pauseQueue: {
-    route: "POST /queues/:name/pause",
-    right: "operate",
-    scope: "queue",
-    runsOn: "leader",
-    changes: true,
-  },
-  resumeQueue: {
-    route: "POST /queues/:name/resume",
-    right: "operate",
-    scope: "queue",
-    runsOn: "leader",
-    changes: true,
-  },
+  limitQueue: { route: "PUT /queues/:name", scope: "queue", ...CHANGE },
+  pauseQueue: { route: "POST /queues/:name/pause", scope: "queue", ...CHANGE },
+  resumeQueue: { route: "POST /queues/:name/resume", scope: "queue", ...CHANGE },
   removeQueue: { route: "DELETE /queues/:name", scope: "queue", ...SETTINGS_CHANGE },
   listKeys: { route: "GET /keys", scope: "custom", ...SETTINGS_READ },
   getKey: { route: "GET /keys/:key", scope: "custom", ...SETTINGS_READ },
@@ -347,50 +304,12 @@ export const RPCS = {
 
   listSchedules: { route: "GET /schedules", right: "read", scope: "custom", runsOn: "leader" },
   getSchedule: { route: "GET /schedules/:name", right: "read", scope: "custom", runsOn: "leader" },
-  putSchedule: {
-    route: "PUT /schedules/:name",
-    right: "operate",
-    scope: "custom",
-    runsOn: "leader",
-    changes: true,
-  },
-  pauseSchedule: {
-    route: "POST /schedules/:name/pause",
-    right: "operate",
-    scope: "custom",
-    runsOn: "leader",
-    changes: true,
-  },
-  resumeSchedule: {
-    route: "POST /schedules/:name/resume",
-    right: "operate",
-    scope: "custom",
-    runsOn: "leader",
-    changes: true,
-  },
-  runSchedule: {
-    route: "POST /schedules/:name/run",
-    right: "operate",
-    scope: "custom",
-    runsOn: "leader",
-    changes: true,
-    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
-  },
-  syncSchedules: {
-    route: "POST /schedules/sync",
-    right: "operate",
-    scope: "custom",
-    runsOn: "leader",
-    changes: true,
-    tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
-  },
-  deleteSchedule: {
-    route: "DELETE /schedules/:name",
-    right: "operate",
-    scope: "custom",
-    runsOn: "leader",
-    changes: true,
-  },
+  putSchedule: { route: "PUT /schedules/:name", scope: "custom", ...CHANGE },
+  pauseSchedule: { route: "POST /schedules/:name/pause", scope: "custom", ...CHANGE },
+  resumeSchedule: { route: "POST /schedules/:name/resume", scope: "custom", ...CHANGE },
+  runSchedule: { route: "POST /schedules/:name/run", scope: "custom", ...SLOW_CHANGE },
+  syncSchedules: { route: "POST /schedules/sync", scope: "custom", ...SLOW_CHANGE },
+  deleteSchedule: { route: "DELETE /schedules/:name", scope: "custom", ...CHANGE },
 
   getCluster: { route: "GET /cluster", right: "find", scope: "custom", runsOn: "leader-preferred" },
   readRaftLog: {
