@@ -1,6 +1,5 @@
 // `taskmesh events`: prints the mesh's events until Ctrl+C. After losing the gateway, it reconnects and resumes
 // after the last event shown.
-import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
 import type { CLUSTER_EVENT } from "../../../contract/resources/cluster.js";
 import type { JsonOf } from "../../../contract/resources/fields.js";
@@ -13,11 +12,9 @@ import {
   textOf,
   queryStringOf,
 } from "../../../tooling/gateway-client.js";
-import { exitLineOf } from "../../../tooling/exit.js";
-import { paint, print, printError, paintStatus } from "../../terminal/output.js";
+import { paint, print, paintStatus } from "../../terminal/output.js";
 import { timeOfDay } from "../../terminal/table.js";
-
-const RETRY_DELAY_MS = 1_000;
+import { resumedEvents } from "./resumed-events.js";
 
 interface EventsOptions extends ClientOptions {
   readonly type?: string;
@@ -37,27 +34,13 @@ export function eventsCommand(): Command {
     .action(follow);
 }
 
-async function follow(options: EventsOptions): Promise<never> {
+async function follow(options: EventsOptions): Promise<void> {
   const gateway = gatewayOf(options);
   const { type, queue, from, only } = options;
   const path = `/events${queryStringOf({ type, queue, id: options.id, from, only })}`;
-  let lastEventId = "";
-  let hasReceivedEvent = false;
-  for (;;) {
-    try {
-      for await (const { id, event, data } of eventsOf(gateway, path, lastEventId)) {
-        hasReceivedEvent = true;
-        lastEventId = id ?? lastEventId;
-        if (event !== undefined)
-          printEvent(event, objectOf(JSON.parse(data)), options.json === true);
-      }
-    } catch (error) {
-      const line = exitLineOf(error);
-      // Do not retry if the request failed before any event arrived: it would fail again.
-      if (line === undefined || !hasReceivedEvent) throw error;
-      printError(paint("red", line, process.stderr));
-    }
-    await sleep(RETRY_DELAY_MS);
+  const messages = resumedEvents((lastId = "") => eventsOf(gateway, path, lastId));
+  for await (const { event, data } of messages) {
+    if (event !== undefined) printEvent(event, objectOf(JSON.parse(data)), options.json === true);
   }
 }
 

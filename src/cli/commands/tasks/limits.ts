@@ -18,7 +18,7 @@ import {
 } from "../../context.js";
 import { printOutput } from "../../terminal/output.js";
 import { type Column, table } from "../../terminal/table.js";
-import { parseRate, type Rate, rateText } from "./rates.js";
+import { changeOf, hasChanges, type LimitOptions, rateParser, rateText } from "./limit-options.js";
 
 /** Removing a key deletes all of its tasks. */
 const REMOVAL_WAIT_MS = 3_600_000;
@@ -37,16 +37,6 @@ const LIMIT_COLUMNS = ["NAME", "RUNNING", "CONCURRENCY", "USED", "RATE", "STATE"
 interface KeyOptions extends PageOptions {
   readonly queue?: string;
   readonly yes?: true;
-}
-
-type Setting = "concurrency" | "rate" | "weight";
-
-interface SettingOptions extends ClientOptions {
-  readonly concurrency?: number;
-  readonly rate?: Rate;
-  readonly burst?: number;
-  readonly weight?: number;
-  readonly clear?: readonly Setting[];
 }
 
 export function keyCommand(): Command {
@@ -70,9 +60,9 @@ export function keyCommand(): Command {
       .integer("--weight <weight>", "tasks that it starts in one turn", 1, QUEUE_LIMITS.weight)
       .choice("--clear <limits...>", "remove these limits", ["concurrency", "rate", "weight"])
       .option("--queue <name>", "replace this queue's per-key limits (default: limit the total)")
-      .action((key: string, options: KeyOptions & SettingOptions) => {
-        const body = settingsOf(options);
-        if (Object.values(body).every((value) => value === undefined))
+      .action((key: string, options: KeyOptions & LimitOptions) => {
+        const body = changeOf(options);
+        if (!hasChanges(body))
           throw usageError("set needs a limit, such as --concurrency 5 or --clear rate");
         return callKey(options, keyPath(key), {
           method: "PUT",
@@ -104,8 +94,8 @@ export function limitCommand(): Command {
       LIMIT_LIMITS.rateCount,
     )
       .choice("--clear <limits...>", "remove these settings", ["concurrency", "rate"])
-      .action((name: string, options: SettingOptions) =>
-        callLimit(options, limitPath(name), { method: "PUT", body: settingsOf(options) }),
+      .action((name: string, options: ClientOptions & LimitOptions) =>
+        callLimit(options, limitPath(name), { method: "PUT", body: changeOf(options) }),
       ),
     action("block", "hold back every task that uses a limit")
       .argument("<time>", "for how long, such as 30s; 0 ends a block", durationParser("time"))
@@ -125,26 +115,8 @@ function groupOf(name: string, description: string, commands: readonly Command[]
 function withSettings(command: CliCommand, maxBurst: number): CliCommand {
   return command
     .integer("--concurrency <count>", "maximum running tasks", 1, QUEUE_LIMITS.concurrency)
-    .option("--rate <count/time>", "rate limit, such as 10/s or 100/min", (text) =>
-      parseRate("--rate", text),
-    )
+    .option("--rate <count/time>", "rate limit, such as 10/s or 100/min", rateParser("--rate"))
     .integer("--burst <count>", "with --rate: maximum burst after an idle period", 1, maxBurst);
-}
-
-/** Undefined keeps a setting, and null removes it. */
-function settingsOf({ concurrency, rate, burst, weight, clear = [] }: SettingOptions): object {
-  if (burst !== undefined && rate === undefined) throw usageError("--burst needs --rate");
-  const settings: Record<Setting, unknown> = {
-    concurrency,
-    rate: rate && { ...rate, burst },
-    weight,
-  };
-  for (const name of new Set(clear)) {
-    if (settings[name] !== undefined)
-      throw usageError(`--clear ${name} cannot be combined with --${name}`);
-    settings[name] = null;
-  }
-  return settings;
 }
 
 function keyPath(key: string, suffix = "", queue?: string): string {

@@ -17,14 +17,18 @@ import { type GatewayClient, queryStringOf, textOf } from "../../../tooling/gate
 import { printOutput } from "../../terminal/output.js";
 import { type Column, table } from "../../terminal/table.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
-import { valueAt } from "../../../contract/presentation.js";
-import { parseRate, type Rate, rateText } from "./rates.js";
+import {
+  changeOf,
+  hasChanges,
+  LIMIT_OF_OPTION,
+  type LimitOptions,
+  type Rate,
+  rateParser,
+  rateText,
+  withBurst,
+} from "./limit-options.js";
 
-interface QueueOptions extends ClientOptions {
-  readonly concurrency?: number;
-  readonly rate?: Rate;
-  readonly burst?: number;
-  readonly weight?: number;
+interface QueueOptions extends ClientOptions, LimitOptions {
   readonly keyConcurrency?: number;
   readonly keyRate?: Rate;
   readonly keyBurst?: number;
@@ -36,26 +40,10 @@ interface QueueOptions extends ClientOptions {
   readonly keepDeadCount?: number;
   readonly clearRetention?: boolean;
   readonly workerWait?: number;
-  readonly clear?: readonly LimitOption[];
 }
 
 const ACTIONS = ["show", "pause", "resume", "update", "set", "remove"] as const;
 type Action = (typeof ACTIONS)[number];
-/** Where each option's limit is in a queue's JSON. */
-const LIMIT_OF_OPTION = {
-  concurrency: "concurrency",
-  rate: "rate",
-  weight: "weight",
-  "worker-wait": "workerWaitMs",
-  "key-concurrency": "perKey.concurrency",
-  "key-rate": "perKey.rate",
-  "key-ordered": "perKey.ordered",
-  "keep-completed": "retention.completedMs",
-  "keep-dead": "retention.deadMs",
-  "keep-completed-count": "retention.completedCount",
-  "keep-dead-count": "retention.deadCount",
-} as const;
-type LimitOption = keyof typeof LIMIT_OF_OPTION;
 const COLUMNS: readonly (string | Column)[] = [
   { title: "QUEUE", minWidth: 7 },
   "STATE",
@@ -82,8 +70,10 @@ export function queueCommand(): Command {
     .addArgument(new Argument("<action>", "action to perform").choices(ACTIONS))
     .argument("<queue>", "queue name")
     .integer("--concurrency <count>", "maximum concurrent tasks across the mesh", 1, 1_000_000)
-    .option("--rate <count/time>", "rate limit on task starts, such as 10/s or 100/min", (text) =>
-      parseRate("--rate", text),
+    .option(
+      "--rate <count/time>",
+      "rate limit on task starts, such as 10/s or 100/min",
+      rateParser("--rate"),
     )
     .integer(
       "--burst <count>",
@@ -98,9 +88,7 @@ export function queueCommand(): Command {
       1,
       1_000_000,
     )
-    .option("--key-rate <count/time>", "rate limit per key", (text) =>
-      parseRate("--key-rate", text),
-    )
+    .option("--key-rate <count/time>", "rate limit per key", rateParser("--key-rate"))
     .integer("--key-burst <count>", "with --key-rate: maximum burst per key", 1, 1_000_000)
     .option("--key-ordered", "run each key's tasks one at a time, in submission order")
     .option("--clear-key-limits", "remove the per-key limits")
@@ -155,32 +143,16 @@ function requestOf(
   path: string,
   options: QueueOptions,
 ): Parameters<GatewayClient["call"]> {
-  const { concurrency, rate: requestedRate, burst, weight } = options;
-  const body: Record<string, unknown> = {
-    concurrency,
-    rate: requestedRate && { ...requestedRate, burst },
-    weight,
+  const body = changeOf(options, {
     perKey: perKeyOf(options),
     retention: retentionOf(options),
     workerWaitMs: options.workerWait,
-  };
-  for (const option of options.clear ?? []) {
-    if ((valueAt(body, LIMIT_OF_OPTION[option]) ?? null) !== null)
-      throw usageError(`--clear ${option} cannot be combined with --${option}`);
-    const [name = "", field] = LIMIT_OF_OPTION[option].split(".");
-    if (body[name] !== null)
-      body[name] = field ? { ...(body[name] as object), [field]: null } : null;
-  }
-  const hasSettings = [burst, ...Object.values(body)].some((value) => value !== undefined);
+  });
   const isChange = action === "set" || action === "update";
-  if (!hasSettings && isChange)
+  if (isChange && !hasChanges(body))
     throw usageError(`${action} needs a limit, such as --concurrency 5 or --clear rate`);
-  if (hasSettings && !isChange) {
+  if (!isChange && hasChanges(body))
     throw usageError(`${action} does not accept limits: use taskmesh queue set or update`);
-  }
-  if (burst !== undefined && requestedRate === undefined) {
-    throw usageError("--burst needs --rate");
-  }
   switch (action) {
     case "show":
       return [path];
@@ -197,11 +169,8 @@ function requestOf(
 
 /** Undefined keeps the queue's per-key limits, and null removes them. */
 function perKeyOf(options: QueueOptions): object | null | undefined {
-  const { keyConcurrency: concurrency, keyRate, keyBurst: burst, keyOrdered: ordered } = options;
-  if (burst !== undefined && keyRate === undefined) {
-    throw usageError("--key-burst needs --key-rate");
-  }
-  const limits = { concurrency, rate: keyRate && { ...keyRate, burst }, ordered };
+  const { keyConcurrency: concurrency, keyRate, keyBurst, keyOrdered: ordered } = options;
+  const limits = { concurrency, rate: withBurst(keyRate, keyBurst, "--key-"), ordered };
   const conflict = "--clear-key-limits cannot be combined with a --key option";
   return groupUpdate(limits, options.clearKeyLimits, conflict);
 }
@@ -219,9 +188,8 @@ function retentionOf(options: QueueOptions): object | null | undefined {
 }
 
 function groupUpdate(limits: object, clears: boolean | undefined, conflict: string) {
-  const hasSettings = Object.values(limits).some((value) => value !== undefined);
-  if (clears !== true) return hasSettings ? limits : undefined;
-  if (hasSettings) throw usageError(conflict);
+  if (clears !== true) return hasChanges(limits) ? limits : undefined;
+  if (hasChanges(limits)) throw usageError(conflict);
   return null;
 }
 

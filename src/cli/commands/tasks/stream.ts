@@ -1,15 +1,12 @@
 // `taskmesh stream`: prints a task's live output until it finishes. After losing the gateway, it resumes.
-import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
 import type { StreamItem } from "../../../contract/resources/stream-item.js";
 import type { TaskJson } from "../../../contract/resources/task.js";
-import { exitLineOf } from "../../../tooling/exit.js";
 import { eventsOf, NotFoundError, queryStringOf, textOf } from "../../../tooling/gateway-client.js";
 import { clientCommand, type ClientOptions, gatewayOf } from "../../context.js";
 import { paint, print, printError } from "../../terminal/output.js";
+import { resumedEvents } from "./resumed-events.js";
 import { callTask, ID_HELP } from "./task-call.js";
-
-const RETRY_DELAY_MS = 1_000;
 
 interface StreamOptions extends ClientOptions {
   readonly after?: string;
@@ -29,23 +26,16 @@ async function follow(taskOrJobId: string, options: StreamOptions): Promise<void
   const { id } = await callTask<TaskJson>(options, taskOrJobId, "");
   const gateway = gatewayOf(options);
   const printItem = options.json === true ? undefined : itemPrinter(options.descendants === true);
-  let { after } = options;
-  let hasStarted = false;
-  for (;;) {
-    const query = queryStringOf({ after, descendants: options.descendants && "true" });
-    try {
-      for await (const message of eventsOf(gateway, `/tasks/${id}/stream${query}`, "")) {
-        if (message.event === "end") return;
-        [after, hasStarted] = [message.id, true];
-        if (printItem === undefined) print(message.data);
-        else printItem(JSON.parse(message.data) as StreamItem);
-      }
-    } catch (error) {
-      const line = exitLineOf(error);
-      if (line === undefined || !hasStarted || error instanceof NotFoundError) throw error;
-      printError(paint("red", line, process.stderr));
-    }
-    await sleep(RETRY_DELAY_MS);
+  const descendants = options.descendants && "true";
+  const messages = resumedEvents(
+    (after = options.after) =>
+      eventsOf(gateway, `/tasks/${id}/stream${queryStringOf({ after, descendants })}`, ""),
+    (error) => error instanceof NotFoundError,
+  );
+  for await (const { event, data } of messages) {
+    if (event === "end") return;
+    if (printItem === undefined) print(data);
+    else printItem(JSON.parse(data) as StreamItem);
   }
 }
 
