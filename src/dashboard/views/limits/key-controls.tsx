@@ -8,20 +8,15 @@ import { Empty } from "../../components/empty.js";
 import { Fact, Facts } from "../../components/facts.js";
 import { formatNumber } from "../../components/figure.js";
 import { useScrollIntoView } from "../../components/hooks.js";
-import { StateMark } from "../../components/state-mark.js";
 import type { Snapshot } from "../../state/history.js";
 import { useResponse } from "../../state/responses.js";
 import { goTo, hrefOf } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
 import { fieldText } from "../form-fields.js";
-import { Field, numberOf, rateText } from "../rate-fields.js";
-import { runningText, SettingsForm } from "./settings-form.js";
+import { PauseState, rateText, runningText } from "../limit-facts.js";
+import { Field, LimitFields, LimitsForm, limitsOf, numberOf } from "../limits-form.js";
 
 const keyPath = (key: string): string => `keys/${encodeURIComponent(key)}`;
-
-export function KeyState({ isPaused }: { readonly isPaused: boolean }) {
-  return isPaused ? <StateMark state="waiting">paused</StateMark> : <>open</>;
-}
 
 export function KeyControls({
   name,
@@ -67,7 +62,7 @@ function KeySettings({ row, snapshot }: { readonly row: KeyRow; readonly snapsho
       <Facts>
         <Fact name="Queue">{queue ?? "all queues together"}</Fact>
         <Fact name="State">
-          <KeyState isPaused={paused} />
+          <PauseState isPaused={paused} />
         </Fact>
         <Fact name="Running">{runningText(row)}</Fact>
         {rate && <Fact name="Rate limit">{rateText(rate)}</Fact>}
@@ -93,10 +88,12 @@ interface KeyFormProps {
 function KeyForm({ name, row, onClose }: KeyFormProps) {
   const bodyOf = (fields: FormData): object => ({
     queue: row === undefined ? fieldText(fields, "queue") : row.queue,
+    ...limitsOf(fields),
     weight: numberOf(fields, "weight"),
   });
   return (
-    <SettingsForm name={name} path={keyPath(name)} settings={row} bodyOf={bodyOf} onClose={onClose}>
+    <LimitsForm name={name} path={keyPath(name)} bodyOf={bodyOf} onClose={onClose}>
+      <LimitFields limits={row} />
       <Field label="Weight" name="weight" value={row?.weight} hint="1" />
       {row === undefined ? (
         <label>
@@ -105,7 +102,7 @@ function KeyForm({ name, row, onClose }: KeyFormProps) {
       ) : (
         <span class="aside">in {row.queue ?? "all queues together"}</span>
       )}
-    </SettingsForm>
+    </LimitsForm>
   );
 }
 

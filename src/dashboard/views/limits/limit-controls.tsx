@@ -11,8 +11,8 @@ import { StateMark } from "../../components/state-mark.js";
 import type { Snapshot } from "../../state/history.js";
 import { goTo } from "../../state/route.js";
 import { canDo } from "../../state/session.js";
-import { rateText } from "../rate-fields.js";
-import { runningText, SettingsForm } from "./settings-form.js";
+import { rateText, runningText } from "../limit-facts.js";
+import { LimitFields, LimitsForm, limitsOf } from "../limits-form.js";
 
 export function LimitState({ limit }: { readonly limit: NamedLimitJson }) {
   return limit.blockedUntil === null ? <>open</> : <StateMark state="waiting">blocked</StateMark>;
@@ -52,12 +52,14 @@ export function LimitControls({ name, limit, snapshot }: LimitControlsProps) {
     <section aria-label={`Limit ${name}`} ref={sectionRef}>
       <h3>{name}</h3>
       {canAct && isEditing.value ? (
-        <SettingsForm
+        <LimitsForm
           name={name}
           path={path}
-          settings={limit}
+          bodyOf={limitsOf}
           onClose={() => (isEditing.value = false)}
-        />
+        >
+          <LimitFields limits={limit} />
+        </LimitsForm>
       ) : (
         <div class="controls">
           {limit === undefined ? <p>This limit does not exist.</p> : <LimitFacts limit={limit} />}

@@ -8,10 +8,9 @@ import type { Snapshot } from "../../state/history.js";
 import { useResponse } from "../../state/responses.js";
 import { currentRoute, goTo, hrefOf } from "../../state/route.js";
 import { fieldText } from "../form-fields.js";
-import { rateText } from "../rate-fields.js";
-import { KeyControls, KeyState } from "./key-controls.js";
+import { PauseState, rateText, runningText } from "../limit-facts.js";
+import { KeyControls } from "./key-controls.js";
 import { LimitControls, LimitState, usedText } from "./limit-controls.js";
-import { runningText } from "./settings-form.js";
 import "./limits.css";
 
 const RUNNING: Column<NamedLimitJson | KeyRow> = {
@@ -44,7 +43,7 @@ const LIMIT_COLUMNS: readonly Column<NamedLimitJson>[] = [
 const KEY_COLUMNS: readonly Column<KeyRow>[] = [
   { title: "Key", width: "minmax(6ch, 1fr)", cell: ({ key }) => key },
   { title: "Queue", width: "minmax(6ch, 1fr)", cell: ({ queue }) => queue ?? "all queues" },
-  { title: "State", width: "9ch", cell: ({ paused }) => <KeyState isPaused={paused} /> },
+  { title: "State", width: "9ch", cell: ({ paused }) => <PauseState isPaused={paused} /> },
   RUNNING,
   numberColumn("Weight", ({ weight }) => weight, { isHiddenOnPhone: true }),
   RATE,

@@ -3,18 +3,24 @@ import { useSignal } from "@preact/signals";
 import { retentionText } from "../../../contract/option-text.js";
 import { DEFAULT_WORKER_WAIT_MS, type QueueJson } from "../../../contract/resources/queue.js";
 import type { Snapshot } from "../../state/history.js";
-import { ActionButton, useSubmit } from "../../components/action.js";
+import { ActionButton } from "../../components/action.js";
 import { Fact, Facts } from "../../components/facts.js";
 import { formatNumber } from "../../components/figure.js";
 import { useScrollIntoView } from "../../components/hooks.js";
-import { StateMark } from "../../components/state-mark.js";
 import { canDo } from "../../state/session.js";
 import { parseDurationField, fieldText } from "../form-fields.js";
-import { Field, type FieldProps, numberOf, RateFields, rateOf, rateText } from "../rate-fields.js";
+import { PauseState, rateText } from "../limit-facts.js";
+import {
+  Field,
+  type FieldProps,
+  LimitFields,
+  LimitsForm,
+  limitsOf,
+  numberOf,
+} from "../limits-form.js";
 import { isEmpty, pauseOrResume, queuePath, removeQueue } from "./queue.js";
 import { formatExactDuration } from "../../../contract/input/duration.js";
 import { Button } from "../../components/button.js";
-import { FormFooter } from "../../components/form-footer.js";
 import { QueueRetention } from "./queue-retention.js";
 
 const WORKER_WAIT_LABEL = "Report a missing worker after";
@@ -29,14 +35,14 @@ export function QueueControls({ queue, snapshot }: QueueControlsProps) {
   const sectionRef = useScrollIntoView(queue.name);
   const canAct = canDo(snapshot, "operate", queue.name);
   if (canAct && isEditing.value) {
-    return <LimitsForm queue={queue} onClose={() => (isEditing.value = false)} />;
+    return <QueueForm queue={queue} onClose={() => (isEditing.value = false)} />;
   }
   const { concurrency, rate, weight, perKey } = queue;
   return (
     <section class="controls" aria-label="Settings" ref={sectionRef}>
       <Facts>
         <Fact name="State">
-          {queue.paused ? <StateMark state="waiting">paused</StateMark> : "open"}
+          <PauseState isPaused={queue.paused} />
         </Fact>
         <Fact name="Concurrency">
           {concurrency === null ? "no limit" : formatNumber(concurrency)}
@@ -72,24 +78,19 @@ function perKeyText({ concurrency, rate, ordered }: NonNullable<QueueJson["perKe
   return parts.join("; ");
 }
 
-interface LimitsFormProps {
+interface QueueFormProps {
   readonly queue: QueueJson;
   readonly onClose: () => void;
 }
 
-function LimitsForm({ queue, onClose }: LimitsFormProps) {
-  const { name, concurrency, rate, weight, perKey } = queue;
-  const { onSubmit, problem } = useSubmit(async (fields, send) => {
-    await send("PUT", queuePath(name), limitsOf(fields, queue));
-    onClose();
-    return `Saved the limits of ${name}.`;
-  });
+function QueueForm({ queue, onClose }: QueueFormProps) {
+  const { name, rate, weight, perKey } = queue;
+  const bodyOf = (fields: FormData): object => changeOf(fields, queue);
   return (
-    <form class="controls limits" aria-label="Limits" onSubmit={onSubmit}>
+    <LimitsForm name={name} label="Limits" path={queuePath(name)} bodyOf={bodyOf} onClose={onClose}>
       <fieldset class="controls">
         <legend>Whole queue</legend>
-        <Field label="Concurrency" name="concurrency" value={concurrency} hint="no limit" />
-        <RateFields name="rate" rate={rate} />
+        <LimitFields limits={queue} />
         <label>
           <input
             type="checkbox"
@@ -108,21 +109,14 @@ function LimitsForm({ queue, onClose }: LimitsFormProps) {
       </fieldset>
       <fieldset class="controls">
         <legend>Per key</legend>
-        <Field
-          label="Concurrency"
-          name="perKey.concurrency"
-          value={perKey?.concurrency}
-          hint="no limit"
-        />
-        <RateFields name="perKey.rate" rate={perKey?.rate ?? null} />
+        <LimitFields limits={perKey} prefix="perKey." />
         <label>
           <input type="checkbox" name="perKey.ordered" defaultChecked={perKey?.ordered ?? false} />{" "}
           One at a time, in order
         </label>
       </fieldset>
       <RetentionFields retention={queue.retention} />
-      <FormFooter problem={problem.value} onClose={onClose} />
-    </form>
+    </LimitsForm>
   );
 }
 
@@ -166,7 +160,7 @@ function DurationField({ label, name, value = null, hint }: FieldProps) {
 }
 
 /** Builds the body of `PUT /queues/{name}`. */
-function limitsOf(fields: FormData, { retention: storedRetention }: QueueJson): object {
+function changeOf(fields: FormData, { retention: storedRetention }: QueueJson): object {
   const durationOf = (name: string, label: string): number | null => {
     const text = fieldText(fields, name);
     return text === "" ? null : parseDurationField(`“${label}”`, text);
@@ -183,14 +177,9 @@ function limitsOf(fields: FormData, { retention: storedRetention }: QueueJson): 
   return {
     // Omitting an unchanged retention keeps it.
     retention: retentionText(retention) === retentionText(storedRetention) ? undefined : retention,
-    concurrency: numberOf(fields, "concurrency"),
-    rate: rateOf(fields, "rate"),
+    ...limitsOf(fields),
     workerWaitMs: durationOf("workerWaitMs", WORKER_WAIT_LABEL),
     weight: numberOf(fields, "weight"),
-    perKey: {
-      concurrency: numberOf(fields, "perKey.concurrency"),
-      rate: rateOf(fields, "perKey.rate"),
-      ordered: fields.has("perKey.ordered"),
-    },
+    perKey: { ...limitsOf(fields, "perKey."), ordered: fields.has("perKey.ordered") },
   };
 }

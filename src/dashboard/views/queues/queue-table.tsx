@@ -6,7 +6,7 @@ import type { Snapshot } from "../../state/history.js";
 import { Empty, curl } from "../../components/empty.js";
 import { Figure, formatNumber } from "../../components/figure.js";
 import { formatSpan } from "../../components/age.js";
-import { StateMark } from "../../components/state-mark.js";
+import { PauseState } from "../limit-facts.js";
 import { type Column, numberColumn, Table } from "../../components/table.js";
 import { useResponse } from "../../state/responses.js";
 import { goTo, hrefOf } from "../../state/route.js";
@@ -27,7 +27,7 @@ const COLUMNS: readonly Column<Row>[] = [
   {
     title: "State",
     width: "9ch",
-    cell: ({ paused }) => (paused ? <StateMark state="waiting">paused</StateMark> : "open"),
+    cell: ({ paused }) => <PauseState isPaused={paused} />,
   },
   numberColumn("Pending", ({ counts }) => counts?.pending ?? null),
   {
