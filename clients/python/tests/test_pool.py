@@ -1,13 +1,19 @@
 """Synchronous tasks in supervised processes."""
 
 import signal
+import socket
 import subprocess
+import threading
 
 import pytest
 from conftest import WorkerProcess, eventually, http
 from handlers import app, crash, fail_as, greet, hold_gil, process_id, report_progress, run_forever
 
 from taskmesh import App, RefusedError, TaskFailedError, Worker
+from taskmesh.gen.external_worker_service_pb2 import TaskToRun
+from taskmesh.worker.attempt import current_task_of
+from taskmesh.worker.attempt_scope import AttemptScope
+from taskmesh.worker.pool_child import MAX_UNSENT_CHUNKS, Updates
 
 
 def pool_worker(tmp_path, *options):
@@ -91,3 +97,25 @@ def test_an_app_that_cannot_be_imported_is_rejected():
 
     with pytest.raises(RefusedError, match="global variable"):
         Worker(local, pool="process")
+
+
+def test_a_pool_process_drops_the_chunks_of_a_finished_task() -> None:
+    assigned = TaskToRun(task_id="a")
+    finished, following = current_task_of(assigned), current_task_of(assigned)
+
+    def keep_streaming() -> None:
+        for number in range(MAX_UNSENT_CHUNKS + 1):
+            finished.stream(number)
+
+    own, other = socket.socketpair()
+    with own, other:
+        updates = Updates(own)
+        updates.begin([(AttemptScope(assigned), finished)])
+        updates.finish([{"result": "null"}])
+        updates.begin([(AttemptScope(assigned), following)])
+        (thread := threading.Thread(target=keep_streaming, daemon=True)).start()
+        thread.join(30)
+        is_blocked = thread.is_alive()
+        updates.finish([{"result": "null"}])
+
+    assert not is_blocked

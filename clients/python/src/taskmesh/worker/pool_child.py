@@ -248,6 +248,9 @@ class Updates:
     def finish(self, outcomes: Sequence[Outcome]) -> None:
         with self._lock:
             self._is_running.clear()
+            # A thread may outlive its task, and nothing would send its chunks.
+            for _, current in self._attempts:
+                current._on_chunk = bool
             self._send([TaskReport(**one).SerializeToString() for one in outcomes])
 
     def send(self) -> None:
