@@ -11,11 +11,12 @@ from dataclasses import dataclass
 from types import NoneType, UnionType
 from typing import Any, NoReturn, get_args, get_origin
 
-from ..errors import NonRetryableError, converting, invalid
+from ..errors import NonRetryableError, invalid
 from ..steps.current_task import CurrentTask, ObservedTask, current_task, running
 from ..steps.run import Interrupted
-from ..times import Duration, milliseconds, seconds_of
+from ..times import Duration
 from ..values import annotation_of
+from .option_values import limited_ms
 
 MAX_SIZE = 1_000
 MAX_WAIT_SECONDS = 60
@@ -64,14 +65,12 @@ class BatchHandler:
     def __init__(self, function: Callable[..., Any], size: int, wait: Duration) -> None:
         if type(size) is not int or not 1 <= size <= MAX_SIZE:
             raise invalid("size", f"must be an integer from 1 to {MAX_SIZE}, not {size!r}")
-        with converting("wait", wait, f"0 to {MAX_WAIT_SECONDS} seconds, or a timedelta"):
-            if not 0 <= seconds_of(wait) <= MAX_WAIT_SECONDS:
-                raise ValueError("out of range")
+        self.wait_ms = limited_ms("wait", wait, MAX_WAIT_SECONDS)
         try:
             (self._parameter,) = inspect.signature(function).bind([]).arguments
         except TypeError:
             raise TypeError("a batch handler takes one argument: a sequence of BatchItem") from None
-        self.function, self.size, self.wait_ms = function, size, milliseconds(wait)
+        self.function, self.size = function, size
 
     def annotation(self, name: str) -> Any:
         """The type of one task's result for "return", and otherwise that of its data."""

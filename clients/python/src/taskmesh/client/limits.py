@@ -12,10 +12,11 @@ from ..gen import limit_pb2 as pb
 from ..listing import Listing, Page
 from ..steps.current_task import parent_engine
 from ..task_info import Key, time_of
-from ..times import Duration, milliseconds, seconds_of
+from ..times import Duration
 from ..transport.connection import Connection
+from .option_values import limited_ms
 from .options import KEY, wire_text
-from .queues import NO_CHANGE_RULE, PAGE_SIZE, Rate, rate_of, wire_limits
+from .queues import NO_CHANGE_RULE, PAGE_SIZE, Rate, rate_of, wire_change
 from .variants import variants
 
 MAX_BLOCK_SECONDS = 86_400
@@ -233,10 +234,8 @@ class Limits:
 
     def _block_request(self, name: str, duration: Duration) -> pb.BlockLimitRequest | None:
         """For the mesh, 0 ends a block, which a provider's "Retry-After: 0" must not do."""
-        with converting("duration", duration, f"0 to {MAX_BLOCK_SECONDS} seconds, or a timedelta"):
-            if not 0 <= seconds_of(duration) <= MAX_BLOCK_SECONDS:
-                raise ValueError("out of range")
-        request = pb.BlockLimitRequest(name=_wire_name("name", name), for_ms=milliseconds(duration))
+        for_ms = limited_ms("duration", duration, MAX_BLOCK_SECONDS)
+        request = pb.BlockLimitRequest(name=_wire_name("name", name), for_ms=for_ms)
         engine = parent_engine(self._connection)
         return None if request.for_ms == 0 or (engine and engine.is_replaying) else request
 
@@ -280,6 +279,6 @@ def _wire_queue(queue: str | None) -> str:
 
 
 def _wire_change(**settings: Any) -> dict[str, Any]:
-    given = {name: value for name, value in settings.items() if value is not ...}
-    values = {field.name: value for field, value in wire_limits(**given).ListFields()}
-    return {"limit": pb.Limit(**values), "only": ",".join(given)}
+    limits, only = wire_change(**settings)
+    limit = pb.Limit(**{field.name: value for field, value in limits.ListFields()})
+    return {"limit": limit, "only": only}

@@ -1,10 +1,11 @@
-"""Conversions that submissions and edits share."""
+"""Conversions that several calls share."""
 
 from __future__ import annotations
 
 from typing import Literal
 
-from ..times import Duration, milliseconds
+from ..errors import converting
+from ..times import Duration, milliseconds, seconds_of
 
 Priority = Literal["high", "normal", "low"] | int
 PRIORITIES = {"high": 8, "normal": 5, "low": 2}
@@ -18,3 +19,10 @@ def wire_priority(priority: Priority) -> int:
 
 def optional_ms(duration: Duration | None) -> int | None:
     return None if duration is None else milliseconds(duration)
+
+
+def limited_ms(field: str, duration: Duration, max_seconds: int) -> int:
+    with converting(field, duration, f"0 to {max_seconds} seconds, or a timedelta"):
+        if not 0 <= seconds_of(duration) <= max_seconds:
+            raise ValueError("out of range")
+    return milliseconds(duration)

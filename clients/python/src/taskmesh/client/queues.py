@@ -155,15 +155,17 @@ class Queues:
         :param retention: applies to tasks that are submitted from now on
         :param worker_wait: how long due tasks may have no worker before that is reported
         """
-        given: dict[str, Any] = {
-            key: one for key, one in locals().items() if key not in ("self", "name")
-        }
-        given = {key: one for key, one in given.items() if one is not ...}
-        if not given:
-            raise invalid("limits", NO_CHANGE_RULE)
-        request = queue_service_pb2.LimitQueueRequest(
-            name=name, limits=wire_limits(**given), only=",".join(_paths_of(given))
+        limits, only = wire_change(
+            concurrency=concurrency,
+            rate=rate,
+            weight=weight,
+            per_key=per_key,
+            retention=retention,
+            worker_wait=worker_wait,
         )
+        if not only:
+            raise invalid("limits", NO_CHANGE_RULE)
+        request = queue_service_pb2.LimitQueueRequest(name=name, limits=limits, only=only)
         response = await self._connection.change(lambda node: node.queues.LimitQueue, request)
         return Queue.of(response.queue)
 
@@ -197,16 +199,18 @@ class Queues:
         return [Queue.of(queue) for queue in response.queues], response.next_after
 
 
-def _paths_of(given: dict[str, Any]) -> list[str]:
-    """A group without any field, such as `PerKey()`, removes all of its limits."""
+def wire_change(**settings: Any) -> tuple[queue_pb2.QueueLimits, str]:
+    """The settings that are not `...`, and their paths for `only`."""
+    given = {name: value for name, value in settings.items() if value is not ...}
     paths = []
     for key, value in given.items():
         path, parts = WIRE_NAMES.get(key, key), value._given if isinstance(value, _Limits) else ()
+        # A group without any field, such as `PerKey()`, removes all of its limits.
         paths += [f"{path}.{WIRE_NAMES.get(part, part)}" for part in sorted(parts)] or [path]
-    return paths
+    return _wire_limits(**given), ",".join(paths)
 
 
-def wire_limits(
+def _wire_limits(
     concurrency: int | None = None,
     rate: Rate | None = None,
     weight: int | None = None,

@@ -131,33 +131,24 @@ class Connection:
 
     async def get_task(self, id: str, wait: float, min_index: int, linearizable: bool) -> Task:
         """:param wait: seconds for which the node may wait for the task to finish"""
-        mesh = self.mesh
-        call = partial(
-            mesh.call,
-            lambda node: node.tasks.GetTask,
-            lambda _: GetTaskRequest(
-                id=id,
-                wait_ms=round(min(wait, mesh.max_wait_seconds) * 1000),
-                min_index=min_index,
-                linearizable=linearizable,
-            ),
-            retry_for=self.retry_for,
-            first_try_seconds=wait + 2,
-        )
+        request = partial(GetTaskRequest, id=id, min_index=min_index, linearizable=linearizable)
+        call = partial(self._long_poll, lambda node: node.tasks.GetTask, request, wait)
         return cast(Task, (await until_available(call)).task)
 
     async def read_stream(self, position: StreamPosition, wait: float) -> StreamPage:
         """:param wait: seconds for which the node may wait for an item"""
+        request = partial(ReadStreamsRequest, streams=[position])
+        response = await self._long_poll(lambda node: node.streams.ReadStreams, request, wait)
+        return cast(StreamPage, response.pages[0])
+
+    async def _long_poll(self, method: Method, request: Callable[..., Any], wait: float) -> Any:
         mesh = self.mesh
-        response = await mesh.call(
-            lambda node: node.streams.ReadStreams,
-            lambda _: ReadStreamsRequest(
-                streams=[position], wait_ms=round(min(wait, mesh.max_wait_seconds) * 1000)
-            ),
+        return await mesh.call(
+            method,
+            lambda _: request(wait_ms=round(min(wait, mesh.max_wait_seconds) * 1000)),
             retry_for=self.retry_for,
             first_try_seconds=wait + 2,
         )
-        return cast(StreamPage, response.pages[0])
 
     async def record_step(self, step: StepWrite) -> None:
         await self._writes.get().record_step(step)
