@@ -62,7 +62,7 @@ def test_a_timeout_runs_while_the_task_is_suspended(
             outcome = await limit(ctx.await_for_event("approval"), DAY)
         except TimeoutError:
             outcome = "late"
-        await ctx.asleep("replay", 1)
+        await ctx.asleep("replay", DAY)
         return outcome
 
     mesh = Simulation()
@@ -92,7 +92,7 @@ def test_a_step_that_has_timed_out_is_cancelled_and_does_not_run_again(
         try:
             return await limit(current_task().astep("slow", hang), 0.05)
         except TimeoutError:
-            await current_task().asleep("replay", 1)
+            await current_task().asleep("replay", DAY)
             return "late"
 
     assert (Simulation().finish(task), calls) == ("late", ["cancelled"])
@@ -243,7 +243,7 @@ def test_a_client_of_the_workers_loop_works_in_and_between_steps(app: App) -> No
     async def task() -> list[str]:
         ctx, (client,) = current_task(), clients
         rows = [await client.query(), await ctx.astep("a", client.query), await client.query()]
-        rows.append(await with_timeout(ctx.asleep("pause", 1), 2) or await client.query())
+        rows.append(await with_timeout(ctx.asleep("pause", DAY), 2 * DAY) or await client.query())
         return [*rows, await ctx.astep("b", client.query)]
 
     mesh = Simulation(crash_once(pb.FACT_TYPE_COMPLETED, "b"))
@@ -276,7 +276,7 @@ def test_on_another_loop_a_plain_task_has_steps_but_no_waits(app: App) -> None:
     async def task() -> None:
         await current_task().astep("query", clients[0].query)
         await clients[0].query()
-        await current_task().asleep("pause", 1)
+        await current_task().asleep("pause", DAY)
 
     mesh = Simulation()
     mesh.run_loop = with_client(asyncio.run, clients)

@@ -198,7 +198,7 @@ def test_a_blocking_step_sees_its_timeout_which_is_replayed() -> None:
     def handler() -> bool:
         with pytest.raises(StepTimeoutError, match="'hang' did not finish"):
             current_task().step(Step("hang", timeout=0.01, max_attempts=1), hang)
-        current_task().sleep("pause", 1)
+        current_task().sleep("pause", 86_400)
         return current_task().is_cancelled
 
     assert FakeContext().run(App().task(handler)) is False
@@ -218,7 +218,7 @@ def test_an_async_step_times_out_even_if_it_ignores_cancellation() -> None:
     async def handler() -> None:
         with pytest.raises(StepTimeoutError):
             await current_task().astep(Step("hang", timeout=0.01, max_attempts=1), hang)
-        await current_task().asleep("pause", 1)
+        await current_task().asleep("pause", 86_400)
 
     FakeContext().run(App().task(handler))
     cancelled.assert_called_once()
