@@ -17,6 +17,8 @@ UNEXPORTED = {
     "Options": "taskmesh.client.options",
     "Selection": "taskmesh.client.search",
     "Queues": "taskmesh.client.queues",
+    "Keys": "taskmesh.client.limits",
+    "Limits": "taskmesh.client.limits",
     "Schedules": "taskmesh.client.schedules",
     "Duration": "taskmesh.times",
     "ErrorTypes": "taskmesh.client.app",
