@@ -240,7 +240,16 @@ test.each(["timeout", "cancel"])(
       () => writes.includes("other key"),
       WAIT_LIMIT_MS,
     );
+    // A dead task would hold its key too, so check that this one is not dead yet.
+    if (cause === "timeout")
+      expect(await mesh.http.tasksOf(queue, "running")).toContainEqual(
+        expect.objectContaining({ id }),
+      );
     mayReturn.resolve(undefined);
+    if (cause === "timeout") {
+      await waitForCount(queue, "dead", 1);
+      await mesh.http.expectOk("DELETE", `/tasks/${id}`);
+    }
     await waitForCount(queue, "completed", 2);
 
     expect(writes).toEqual(["other key", "stale", "next"]);
