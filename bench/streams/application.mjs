@@ -73,6 +73,6 @@ async function readAll() {
 
 if (role === "worker")
   await createWorker({ nodes, concurrency: streams, handlers: { write } }).start();
-for await (const _ of createInterface(process.stdin))
-  process.stdout.write(`${JSON.stringify(role === "worker" ? {} : await readAll())}\n`);
+for await (const line of createInterface(process.stdin))
+  process.stdout.write(`${JSON.stringify(JSON.parse(line).reads ? await readAll() : {})}\n`);
 process.exit();
