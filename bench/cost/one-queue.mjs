@@ -101,7 +101,7 @@ async function startProducer() {
     const intervalMs = (1_000 * batch) / tasks;
     let [dueAtMs, lastCallAtMs] = [nowMs(), 0];
     for (let sent = 0; sent < tasks; sent += batch) {
-      if (dueAtMs > nowMs()) await sleep(dueAtMs - nowMs());
+      if (dueAtMs > nowMs()) await sleep(Math.max(0, dueAtMs - nowMs()));
       lastCallAtMs = nowMs();
       await send(payloads.slice(0, tasks - sent));
       callsMs.push(nowMs() - lastCallAtMs);

@@ -79,7 +79,7 @@ async function startProducer() {
     // A slow call delays no other, and a job's latency counts from the time at which it was due.
     for (let job = 0; job < jobs; job += 1) {
       const dueAtMs = startMs + job * intervalMs;
-      if (dueAtMs > nowMs()) await sleep(dueAtMs - nowMs());
+      if (dueAtMs > nowMs()) await sleep(Math.max(0, dueAtMs - nowMs()));
       const addition = queue.add(name ?? "", { dueAtMs, records }, { removeOnComplete: true });
       added.push(addition.then(() => nowMs() - dueAtMs).catch(() => undefined));
     }

@@ -45,7 +45,7 @@ export async function generate(call, { durationMs, inFlight, callsPerSecond }, g
     }
     // Timers can fire early, so this checks the clock.
     const retryAtMs = Math.min(performance.now() + retryAfterMs, startMs + durationMs);
-    while (performance.now() < retryAtMs) await sleep(retryAtMs - performance.now());
+    while (performance.now() < retryAtMs) await sleep(Math.max(0, retryAtMs - performance.now()));
     busySlots -= 1;
   };
   const callContinuously = async () => {

@@ -402,8 +402,8 @@ export class WorkerAgent {
     const { lastStartByMs } = permit;
     await this.executor.recall((assignment) => permit.isRecalled(assignment));
     // Prefetched tasks that were accepted start or are returned by their start deadline.
-    while (machineMs() < lastStartByMs) {
-      await new Promise((resolve) => setTimeout(resolve, Math.ceil(lastStartByMs - machineMs())));
+    for (let leftMs: number; (leftMs = lastStartByMs - machineMs()) > 0;) {
+      await new Promise((resolve) => setTimeout(resolve, Math.ceil(leftMs)));
     }
     if (permit !== this.#permit || index <= this.#recalledIndex) return;
     this.#recalledIndex = index;
