@@ -119,7 +119,15 @@ export class TaskEvents {
     let reported: EventPosition | undefined;
     let reportedAtMs = Number.NEGATIVE_INFINITY;
     while (!stopSignal.aborted) {
-      const { records, retryMs } = await this.#read(next, reported === undefined, pages);
+      const read = await this.#read(next, reported === undefined, pages);
+      if (read instanceof EventsGone) {
+        if ((reported ?? request.fromIndex) !== undefined)
+          throw eventsGoneError(read.message, read.oldestIndex);
+        // A watch from now on has missed nothing. This node is only behind, as it is after its start.
+        next = { index: read.endIndex, position: 0 };
+        continue;
+      }
+      const { records, retryMs } = read;
       if (reported === undefined) {
         if (request.batched) yield message(next, []);
         reported = next;
@@ -194,7 +202,7 @@ export class TaskEvents {
     from: EventPosition,
     isFirst: boolean,
     pages: EventPages,
-  ): Promise<{ readonly records: readonly EventRecord[]; readonly retryMs: number }> {
+  ): Promise<{ readonly records: readonly EventRecord[]; readonly retryMs: number } | EventsGone> {
     const { tail } = this.#options;
     const live = isFirst ? undefined : tail.recordsFrom(from);
     if (live !== undefined) return { records: live, retryMs: PROGRESS_INTERVAL_MS };
@@ -203,7 +211,7 @@ export class TaskEvents {
     try {
       return { records: await pages.readFrom(from), retryMs: RETRY_MS };
     } catch (error) {
-      if (error instanceof EventsGone) throw eventsGoneError(error.message, error.oldestIndex);
+      if (error instanceof EventsGone) return error;
       if (!isRedisFailure(error)) throw error;
       return { records: [], retryMs: RETRY_MS };
     }

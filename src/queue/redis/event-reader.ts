@@ -26,12 +26,15 @@ export class EventsGone extends Error {
   override readonly name = "EventsGone";
   /** Index of the oldest entry from which the stream is complete. */
   readonly oldestIndex: number;
+  /** The index that follows the newest event. */
+  readonly endIndex: number;
 
-  constructor(requestedIndex: number, oldest: number) {
+  constructor(requestedIndex: number, oldest: number, lastIndex: number) {
     super(
       `changes from entry ${requestedIndex} are no longer retained; the oldest available is ${oldest}`,
     );
     this.oldestIndex = oldest;
+    this.endIndex = Math.max(oldest, lastIndex + 1);
   }
 }
 
@@ -110,10 +113,11 @@ export class EventReader extends Keyspace {
     const records = rows.map((row) => toRecord(row, this.keyring));
     const [first] = records;
     if (first === undefined) {
-      if (lastIndex >= from.index) throw new EventsGone(from.index, lastIndex + 1);
+      if (lastIndex >= from.index) throw new EventsGone(from.index, lastIndex + 1, lastIndex);
       return [];
     }
-    if (!continuesFrom(first, from)) throw new EventsGone(from.index, oldestIndex(first));
+    if (!continuesFrom(first, from))
+      throw new EventsGone(from.index, oldestIndex(first), lastIndex);
     return contiguousPrefix(records).filter(({ next }) => isBefore(from, next));
   }
 }

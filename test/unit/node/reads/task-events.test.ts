@@ -7,11 +7,13 @@ import {
   type WatchTasksResponse,
 } from "../../../../src/gen/mesh/v1/task_service.js";
 import { TaskEvents } from "../../../../src/node/reads/task-events.js";
+import { EventsGone } from "../../../../src/queue/redis/event-reader.js";
 import {
   isBefore,
   type EventPosition,
   type EventRecord,
 } from "../../../../src/queue/redis/records/event-record.js";
+import { NoLeader } from "../../../../src/raft/index.js";
 
 const CHANGES_PER_RECORD = 100;
 const WATCH_ALL = { ...WatchTasksRequest.decode(new Uint8Array()), fromIndex: 1, batched: true };
@@ -26,7 +28,11 @@ function eventRecord(index: number): EventRecord {
 }
 
 /** A node whose event stream has `records` records, in memory from index `inMemoryFrom`. */
-function nodeWith(records: number, inMemoryFrom: number) {
+function nodeWith(
+  records: number,
+  inMemoryFrom: number,
+  { retainedFrom = 1, appliedIndex = records } = {},
+) {
   const all = Array.from({ length: records }, (_, at) => eventRecord(at + 1));
   const after = (from: EventPosition) => all.filter(({ next }) => isBefore(from, next));
   const pageSizes: number[] = [];
@@ -39,6 +45,8 @@ function nodeWith(records: number, inMemoryFrom: number) {
     },
     reader: {
       read: (from, maxRecords) => {
+        if (from.index < retainedFrom)
+          return Promise.reject(new EventsGone(from.index, retainedFrom, records));
         const page = after(from).slice(0, maxRecords);
         pageSizes.push(page.length);
         return Promise.resolve(page);
@@ -46,8 +54,9 @@ function nodeWith(records: number, inMemoryFrom: number) {
       oldestIndex: () => Promise.resolve(1),
       largeResultOf: ({ id }) => Promise.resolve(`"result of ${id}"`),
     },
-    appliedIndex: () => records,
-    readIndex: () => Promise.resolve(records),
+    appliedIndex: () => appliedIndex,
+    readIndex: () =>
+      appliedIndex < records ? Promise.reject(new NoLeader()) : Promise.resolve(records),
   });
   return { events, pageSizes, records: all };
 }
@@ -68,6 +77,26 @@ async function collectBatches(
   }
   return batches;
 }
+
+describe("a node that is behind the retained events, and has no leader", () => {
+  const firstMessage = async (request: Partial<WatchTasksRequest>) => {
+    const { events } = nodeWith(9, 1, { retainedFrom: 5, appliedIndex: 0 });
+    const stop = new AbortController();
+    for await (const first of events.watch({ ...WATCH_ALL, ...request }, stop.signal)) return first;
+    return undefined;
+  };
+
+  test.each([true, false])("starts a new watch at the end, with notices %s", async (notices) => {
+    expect(await firstMessage({ fromIndex: undefined, notices })).toMatchObject({
+      index: 10,
+      changes: [],
+    });
+  });
+
+  test("rejects a watch that resumes before them", async () => {
+    await expect(firstMessage({ fromIndex: 2 })).rejects.toMatchObject({ code: "events_gone" });
+  });
+});
 
 describe("task watchers", () => {
   test.each([
