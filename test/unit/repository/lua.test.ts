@@ -68,7 +68,7 @@ it.for<[string, LuaFiles, RegExp]>([
 });
 
 it.each([
-  ["entry[ENTRY.INDEX], ENTRY.LENGTH -- ENTRY.INDEX", "entry[1], 7 -- ENTRY.INDEX"],
+  ["entry[ENTRY.INDEX], ENTRY.LENGTH -- ENTRY.INDEX", "entry[1], 6 -- ENTRY.INDEX"],
   ["a[i + ASSIGN_ITEM.ID], a[i + ASSIGN_ITEM.ATTEMPT]", "a[i], a[i + 1]"],
   ['TASK_RESULT { ID = { ID = "}" }, STATUS = s[STATUS] }', '{ { ID = "}" }, s[1] }'],
 ])("%s is inlined", (source, expanded) => {

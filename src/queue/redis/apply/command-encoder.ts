@@ -122,14 +122,16 @@ export function encodeEntries(entries: readonly CommittedEntry[]): EncodedEntrie
   const w = new EntryWriter().array(batches.length);
   for (const { index, batch, commands } of batches) {
     const { atMs = 0, version = 0 } = batch ?? {};
-    const count = commands.length + commands.filter(hasSuspension).length;
+    const streamed = version >= RULE.COUNTED_CHUNKS ? commands.flatMap(streamedEndingsOf) : [];
+    const count =
+      commands.length + commands.filter(hasSuspension).length + Number(streamed.length > 0);
     w.array(ENTRY.LENGTH).number(index).number(atMs).array(count);
     w.sequence = index * MAX_TASKS_PER_ENTRY;
     w.version = version;
+    if (streamed.length > 0) writeChunkCounts(w, streamed);
     for (const command of commands) writeCommand(w, command, atMs);
     w.number(version).number(w.sequence - index * MAX_TASKS_PER_ENTRY);
     w.texts(batch?.orderedQueues?.names ?? []);
-    writeChunkCounts(w, version >= RULE.COUNTED_CHUNKS ? commands : []);
   }
   return { packed: w.finish(), payloads: w.payloads };
 }
@@ -201,16 +203,16 @@ function writeCommand(w: EntryWriter, kind: RedisCommand, atMs: number): void {
   }
 }
 
-function writeChunkCounts(w: PackedWriter, commands: readonly RedisCommand[]): void {
-  const counted = commands.flatMap(endingsOf).filter(({ chunkCount }) => chunkCount !== undefined);
-  w.array(counted.length * CHUNK_COUNT.LENGTH);
-  for (const { taskId, fence, chunkCount = 0 } of counted)
-    w.text(taskId).number(fence).number(chunkCount);
+function streamedEndingsOf(kind: RedisCommand): readonly (Finish | Release)[] {
+  if (kind.$case !== "finish" && kind.$case !== "release") return [];
+  const endings = kind.$case === "finish" ? kind.value.outcomes : kind.value.releases;
+  return endings.filter(({ chunkCount }) => chunkCount !== undefined);
 }
 
-function endingsOf(kind: RedisCommand): readonly (Finish | Release)[] {
-  if (kind.$case === "finish") return kind.value.outcomes;
-  return kind.$case === "release" ? kind.value.releases : [];
+function writeChunkCounts(w: PackedWriter, endings: readonly (Finish | Release)[]): void {
+  writeHeader(w, COMMAND_KIND.CHECK_CHUNKS, COMMAND.LENGTH, endings.length * CHUNK_COUNT.LENGTH);
+  for (const { taskId, fence, chunkCount = 0 } of endings)
+    w.text(taskId).number(fence).number(chunkCount);
 }
 
 function writeTransact(w: EntryWriter, command: TransactCommand, atMs: number): void {

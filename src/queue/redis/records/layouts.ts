@@ -10,9 +10,7 @@ export const ENTRY = record(
   "INDEX AT_MS COMMANDS VERSION",
   "SUBMISSIONS", // the number of sequences that it has used
   "ORDERED_QUEUES",
-  "CHUNK_COUNTS", // a CHUNK_COUNT for each attempt with live output that it ends
 );
-export const CHUNK_COUNT = group("ID FENCE COUNT");
 export const COMMAND_KIND = {
   SUBMIT: 1,
   ASSIGN: 2,
@@ -22,6 +20,7 @@ export const COMMAND_KIND = {
   RETRY: 6,
   PROMOTE: 7,
   EDIT: 8,
+  CHECK_CHUNKS: 9,
   DROP: 30,
   EXPIRE: 31,
   OVERDUE: 32,
@@ -50,6 +49,8 @@ export const ASSIGN = record("KIND ITEMS NODE_ID");
 export const ASSIGN_ITEM = group("ID ATTEMPT");
 /** The start of every item that ends an attempt. */
 export const FENCED_ITEM = group("ID FENCE");
+/** An item of CHECK_CHUNKS, which precedes the commands that end these attempts. */
+export const CHUNK_COUNT = group("ID FENCE COUNT");
 export const FINISH_ITEM = group(
   "ID FENCE STARTED_AT FINISHED_AT STATUS",
   "VALUE", // the result, or a TaskError

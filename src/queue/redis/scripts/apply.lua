@@ -30,17 +30,18 @@ local entries = ARGV[4] ~= "" and cmsgpack.unpack(ARGV[4]) or {}
 
 --- @enclose "run-commands.lua"
 -- Redis recreates every function on each call, so the less common commands are defined only if needed.
-local has_other_commands, has_transactions, has_chunk_counts = false, false, false
+local has_other_commands, has_transactions = false, false
 do
-  local has_steps, has_variables = false, false
+  local has_steps, has_variables, has_chunk_counts = false, false, false
   for _, entry in ipairs(entries) do
-    has_chunk_counts = has_chunk_counts or #entry[ENTRY.CHUNK_COUNTS] > 0
     for _, command in ipairs(entry[ENTRY.COMMANDS]) do
       local kind = command[COMMAND.KIND]
       if kind >= COMMAND_KIND.RECORD_STEPS and kind <= COMMAND_KIND.SUSPEND then
         has_steps = true
       elseif kind == COMMAND_KIND.WRITE_VARIABLES then
         has_variables = true
+      elseif kind == COMMAND_KIND.CHECK_CHUNKS then
+        has_chunk_counts = true
       elseif kind == COMMAND_KIND.TRANSACT then
         has_transactions = true
       elseif not transitions[kind] then
@@ -53,6 +54,11 @@ do
   end
   if has_variables then
     --- @enclose "variable-commands.lua"
+  end
+  if has_chunk_counts or ledger.unchecked("EXISTS", KEY.STREAMING) == 1 then
+    --- @include "streams.lua"
+    streams.read_state, on_status = load_task, streams.on_status
+    transitions[COMMAND_KIND.CHECK_CHUNKS] = streams.check_chunks
   end
 end
 if has_other_commands or has_transactions then
@@ -71,11 +77,6 @@ if has_other_commands or has_transactions then
     --- @enclose "transaction-commands.lua"
   end
   if has_transactions then define_transactions() end
-end
-local check_chunks
-if has_chunk_counts or ledger.unchecked("EXISTS", KEY.STREAMING) == 1 then
-  --- @include "streams.lua"
-  streams.read_state, on_status, check_chunks = load_task, streams.on_status, streams.check_chunks
 end
 
 local rejection = position.open(ARGV[6])
@@ -118,7 +119,6 @@ if (ledger.unchecked("SET", KEY.BACKLOG_APPLIED, ARGV[2], "GET") or "0") ~= ARGV
   ledger.fail(KEY.BACKLOG_APPLIED)
 end
 for _, entry in ipairs(entries) do
-  if has_chunk_counts then check_chunks(entry[ENTRY.CHUNK_COUNTS]) end
   for _, command in ipairs(entry[ENTRY.COMMANDS]) do
     transitions[command[COMMAND.KIND]](entry, command)
   end

@@ -179,7 +179,8 @@ do
 
   -- Adds a gap for each attempt that is about to end without its last chunks. Redis may have lost them in a failover,
   -- or the worker may have been unable to send them, and no later chunk would reveal that.
-  function streams.check_chunks(counts)
+  function streams.check_chunks(_, command)
+    local counts = command[COMMAND.ITEMS]
     for at = 1, #counts, CHUNK_COUNT.LENGTH do
       local id = counts[at + CHUNK_COUNT.ID]
       local state = streams.read_state(id)
