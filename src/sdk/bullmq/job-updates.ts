@@ -1,7 +1,7 @@
 // Changes jobs that this process does not have to be running. Most changes read the job, and apply only if it is
 // still as it was read.
 import type { JobProgress, RetryOptions } from "bullmq";
-import { TaskState, TaskStatus } from "../../gen/mesh/v1/task.js";
+import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { Change, Condition, TaskRef } from "../../gen/mesh/v1/transaction.js";
 import {
   atEnd,
@@ -11,7 +11,6 @@ import {
   exists,
   pushedBack,
   variableRef,
-  when,
   write,
 } from "./changes.js";
 import { missingJob, missingParent, notInState } from "./errors.js";
@@ -29,7 +28,7 @@ import {
 } from "./job-format.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { isEnabled } from "./options.js";
-import { findListedJob, listUnlisted } from "./unlisted-tasks.js";
+import { findListedJob } from "./unlisted-tasks.js";
 import { attemptScope } from "./writer-scopes.js";
 
 export function isUnchanged(queue: MeshQueue, { task, revision }: Job): Condition {
@@ -164,7 +163,7 @@ export function retryJob(
 }
 
 /** Makes a delayed or finished job wait. */
-function moveToWait(
+export function moveToWait(
   queue: MeshQueue,
   job: Job,
   ref: TaskRef,
@@ -188,23 +187,6 @@ function moveToWait(
     retriedAfter: job.task.fence,
   };
   return [...writeChanges(ref, { attempts }), ...changes];
-}
-
-/** Moves every job in a state to waiting, one page per transaction. As in BullMQ, priorities are ignored. */
-export async function moveAllToWait(
-  queue: MeshQueue,
-  state: TaskState,
-  beforeMs?: number,
-): Promise<void> {
-  if (state === TaskState.DELAYED) await listUnlisted(queue, [TaskStatus.SCHEDULED]);
-  for await (const page of queue.pages({ state, beforeMs })) {
-    const changes = page.map((found) => {
-      const job = queue.jobOf(found);
-      const ref = { ...queue.taskRef(job.task.id), states: [state] };
-      return when([exists(ref)], ...moveToWait(queue, job, ref, 0, false));
-    });
-    if (changes.length > 0) await queue.transact(changes);
-  }
 }
 
 /** Returns false if the job was not an unprocessed child. */

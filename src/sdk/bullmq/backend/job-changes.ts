@@ -3,10 +3,11 @@ import type { JobJson, JobProgress, MinimalJob, ParentKeyOpts, RetryOptions } fr
 import { TaskState } from "../../../gen/mesh/v1/task.js";
 import { monotonicMs } from "../../../worker/attempts/real-time.js";
 import { Additions, type Entry, type FlowEntry } from "../additions.js";
+import * as bulk from "../bulk-changes.js";
 import { ownerIdOf, releaseId } from "../deduplication.js";
 import { checkProgressSize, jsonOf } from "../job-format.js";
 import { appendBatch, appendLog, partsOf } from "../job-logs.js";
-import { obliterate, removeInState, removeJob, removeUnprocessedChildren } from "../job-removal.js";
+import { removeJob, removeUnprocessedChildren } from "../job-removal.js";
 import * as updates from "../job-updates.js";
 import type { MeshQueue } from "../mesh-queue.js";
 import { forgetOpenings } from "../opening.js";
@@ -82,7 +83,7 @@ export abstract class JobChangeCalls extends JobReadCalls {
   }
 
   async promoteJobs(): Promise<number> {
-    await this.calls.planAll((queue) => updates.moveAllToWait(queue, TaskState.DELAYED));
+    await this.calls.planAll((queue) => bulk.moveAllToWait(queue, TaskState.DELAYED));
     return 0;
   }
 
@@ -107,7 +108,7 @@ export abstract class JobChangeCalls extends JobReadCalls {
   ): Promise<number> {
     const finished = state === "failed" ? TaskState.DEAD : TaskState.COMPLETED;
     await this.calls.planAll((queue) =>
-      updates.moveAllToWait(queue, finished, queue.session.clock.meshTimeOf(timestamp) + 1),
+      bulk.moveAllToWait(queue, finished, queue.session.clock.meshTimeOf(timestamp) + 1),
     );
     return 0;
   }
@@ -137,22 +138,15 @@ export abstract class JobChangeCalls extends JobReadCalls {
   }
 
   drain(delayed: boolean): Promise<void> {
-    return this.calls.planAll(async (queue) => {
-      for (const type of ["wait", ...(delayed ? ["delayed"] : []), "prioritized"])
-        await removeInState(queue, type);
-    });
+    return this.calls.planAll((queue) => bulk.drain(queue, delayed));
   }
 
   cleanJobsByState(state: string, timestamp: number, limit = 0): Promise<string[]> {
-    return this.calls.planAll(async (queue) => {
-      const ids = await removeInState(queue, state, timestamp, limit || Infinity);
-      await queue.transact([queue.publish({ event: "cleaned", count: ids.length })]);
-      return ids;
-    });
+    return this.calls.planAll((queue) => bulk.clean(queue, state, timestamp, limit || Infinity));
   }
 
   async obliterate({ force }: { force: boolean }): Promise<number> {
-    await this.calls.planAll((queue) => obliterate(queue, force));
+    await this.calls.planAll((queue) => bulk.obliterate(queue, force));
     forgetOpenings(this.meshQueue);
     return 0;
   }

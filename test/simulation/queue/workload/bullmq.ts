@@ -4,13 +4,13 @@ import type { QueryQueueRequest } from "../../../../src/gen/mesh/v1/query.js";
 import { TaskState } from "../../../../src/gen/mesh/v1/task.js";
 import type { Transaction } from "../../../../src/gen/mesh/v1/transaction.js";
 import type { Writer } from "../../../../src/gen/mesh/v1/writer.js";
-import { HeldJob, type Holder } from "../../../../src/sdk/bullmq/held-job.js";
 import {
+  moveAllToWait,
   obliterate,
   removeInState,
-  removeJob,
-  removeUnprocessedChildren,
-} from "../../../../src/sdk/bullmq/job-removal.js";
+} from "../../../../src/sdk/bullmq/bulk-changes.js";
+import { HeldJob, type Holder } from "../../../../src/sdk/bullmq/held-job.js";
+import { removeJob, removeUnprocessedChildren } from "../../../../src/sdk/bullmq/job-removal.js";
 import * as updates from "../../../../src/sdk/bullmq/job-updates.js";
 import { MeshQueue } from "../../../../src/sdk/bullmq/mesh-queue.js";
 import { addJobs, type NewJob } from "../../../../src/sdk/bullmq/producer.js";
@@ -269,10 +269,7 @@ export const BULLMQ_ACTIONS: Actions = {
     await add();
   }),
   retryJobs: action(1, (world, random) =>
-    updates.moveAllToWait(
-      openQueue(world, random),
-      oneOf(random, TaskState.DEAD, TaskState.DELAYED),
-    ),
+    moveAllToWait(openQueue(world, random), oneOf(random, TaskState.DEAD, TaskState.DELAYED)),
   ),
 };
 
