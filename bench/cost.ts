@@ -1,16 +1,14 @@
 // CPU time, log entries, syncs, messages and script calls per task, compared with another build. Both builds run
 // at the same time and the same rate, so a change in the machine's speed affects them equally.
 // npm run bench -- cost --baseline ../previous
-import { existsSync } from "node:fs";
-import path from "node:path";
 import { Option } from "commander";
 import { integerParser } from "../src/cli/context.js";
-import { ExitError } from "../src/tooling/exit.js";
 import { print } from "../src/cli/terminal/output.js";
 import { packageRoot } from "../test/support/built-cli.js";
 import { APPLICATION, APPLICATION_METHOD, type Case, CASES } from "./cost/cases.js";
-import { CLI_ENTRY, Deployment } from "./cost/deployment.js";
+import { Deployment } from "./cost/deployment.js";
 import { measureWindow, runLoad } from "./cost/window.js";
+import { baselineOption } from "./measuring/builds.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { requireProc } from "./measuring/process-memory.js";
 import { profile, profilingEnv } from "./measuring/profiles.js";
@@ -49,7 +47,7 @@ const METHOD = `
   with 500 jobs of 4 KB for a queue without workers.`;
 
 const command = benchmark("cost", METHOD)
-  .option("--baseline <directory>", "also run this built clone, such as an earlier release")
+  .addOption(baselineOption())
   .addOption(
     new Option("--cases <names...>", "run only these cases").choices(Object.keys(CASES)).default(
       Object.keys(CASES).filter((name) => name !== "outbox"),
@@ -68,9 +66,6 @@ const command = benchmark("cost", METHOD)
   .option("--profile <directory>", "profile this build's processes in an extra window")
   .action(async (options: Options) => {
     requireProc();
-    const { baseline } = options;
-    if (baseline !== undefined && !existsSync(path.join(baseline, CLI_ENTRY)))
-      throw new ExitError(`--baseline has no ${CLI_ENTRY}; run "npm run setup" in ${baseline}`);
     const results = new Results("Cost per task", BUILDS);
     for (const name of options.cases) await measureCase(name, results, options);
     results.print();
@@ -85,7 +80,7 @@ async function measureCase(name: CaseName, results: Results, options: Options): 
   const current = new Deployment(BUILDS[0], packageRoot, load);
   const deployments = [current];
   if (options.baseline !== undefined)
-    deployments.push(new Deployment(BUILDS[1], path.resolve(options.baseline), load));
+    deployments.push(new Deployment(BUILDS[1], options.baseline, load));
   const env = options.profile === undefined ? {} : profilingEnv(options.profile);
   const starts = deployments.map((deployment) => deployment.start(env));
   try {

@@ -1,18 +1,17 @@
 // The cost of 50 idle worker processes, compared with BullMQ on Redis and with another build.
 // npm run bench -- idle-workers
-import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Option } from "commander";
 import { integerParser } from "../src/cli/context.js";
 import { print } from "../src/cli/terminal/output.js";
 import { packageRoot } from "../test/support/built-cli.js";
-import { CLI_ENTRY } from "./cost/deployment.js";
 import {
   ratesOf,
   startWorker,
   workerProgram,
   type WorkerSettings,
 } from "./fleet/worker-processes.js";
+import { baselineOption, cliEntryOf } from "./measuring/builds.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { cpuTimeOf, type Part } from "./measuring/cpu-time.js";
 import { requireProc } from "./measuring/process-memory.js";
@@ -49,7 +48,7 @@ const METHOD = `
   threads. Requires Linux.`;
 
 const command = benchmark("idle-workers", METHOD)
-  .option("--baseline <directory>", "also run this built clone, such as an earlier release")
+  .addOption(baselineOption())
   .addOption(
     new Option("--kind <name>", "the workers' API").choices(["bullmq", "native"]).default("bullmq"),
   )
@@ -63,7 +62,7 @@ const command = benchmark("idle-workers", METHOD)
     const results = new Results("Idle workers", Object.values(SYSTEMS));
     await measure(results, SYSTEMS.build, await startMesh(packageRoot), options);
     if (baseline !== undefined)
-      await measure(results, SYSTEMS.baseline, await startMesh(path.resolve(baseline)), options);
+      await measure(results, SYSTEMS.baseline, await startMesh(baseline), options);
     if (kind === "bullmq") await measure(results, SYSTEMS.redis, await startPlainRedis(), options);
     results.print();
     results.write(options);
@@ -71,7 +70,7 @@ const command = benchmark("idle-workers", METHOD)
 await run(command);
 
 async function startMesh(checkout: string): Promise<Servers> {
-  const system = await Taskmesh.start(SETTINGS, {}, { entry: path.join(checkout, CLI_ENTRY) });
+  const system = await Taskmesh.start(SETTINGS, {}, { entry: cliEntryOf(checkout) });
   const nodes = (await system.mesh.http.cluster()).members.map(({ address }) => address);
   const parts = (await system.parts()).filter(({ name }) => name !== "client");
   return { settings: { checkout, nodes }, parts, stop: () => system.stop() };

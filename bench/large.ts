@@ -1,14 +1,12 @@
 // BullMQ jobs with large data and results, compared with another build and with BullMQ on Redis. The systems take
 // turns, because one of them can use all of a small machine.
 // npm run bench -- large --baseline ../previous
-import { existsSync } from "node:fs";
-import path from "node:path";
 import { Option } from "commander";
 import { integerParser } from "../src/cli/context.js";
 import { print } from "../src/cli/terminal/output.js";
-import { ExitError } from "../src/tooling/exit.js";
 import { packageRoot } from "../test/support/built-cli.js";
-import { type Additions, CLI_ENTRY, Deployment, type Timings } from "./large/deployment.js";
+import { type Additions, Deployment, type Timings } from "./large/deployment.js";
+import { baselineOption } from "./measuring/builds.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { cpuTimeOf } from "./measuring/cpu-time.js";
 import { requireProc, residentMemory } from "./measuring/process-memory.js";
@@ -52,7 +50,7 @@ const METHOD = `
   the accepted jobs have not completed two minutes after the last add. Requires Linux.`;
 
 const command = benchmark("large", METHOD)
-  .option("--baseline <directory>", "also run this built clone, such as an earlier release")
+  .addOption(baselineOption())
   .addOption(new Option("--cases <names...>", "run only these cases").choices(CASES).default(CASES))
   .option("--rate <count>", "jobs per second in records", integerParser("--rate", 1, 2_000), 60)
   .option("--warm-up <seconds>", "load before measuring", integerParser("--warm-up", 1, 600), 10)
@@ -62,10 +60,8 @@ const command = benchmark("large", METHOD)
   .action(async (options: Options) => {
     requireProc();
     const { baseline } = options;
-    if (baseline !== undefined && !existsSync(path.join(baseline, CLI_ENTRY)))
-      throw new ExitError(`--baseline has no ${CLI_ENTRY}; run "npm run setup" in ${baseline}`);
     const checkouts = new Map<string, string | undefined>([["this build", packageRoot]]);
-    if (baseline !== undefined) checkouts.set("baseline", path.resolve(baseline));
+    if (baseline !== undefined) checkouts.set("baseline", baseline);
     checkouts.set("BullMQ on Redis", undefined);
     const results = new Results("Large jobs", [...checkouts.keys()]);
     for (const name of options.cases)

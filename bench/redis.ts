@@ -1,18 +1,15 @@
 // The CPU time and memory that a BullMQ job costs Redis. It compares a mesh with another build, and with BullMQ's own
 // backend on Redis. npm run bench -- redis --baseline ../previous
-import { existsSync } from "node:fs";
-import path from "node:path";
 import { Option } from "commander";
 import { integerParser } from "../src/cli/context.js";
 import { print } from "../src/cli/terminal/output.js";
-import { ExitError } from "../src/tooling/exit.js";
 import { packageRoot } from "../test/support/built-cli.js";
 import { type RedisServer, usedBytes } from "../test/support/redis-server.js";
 import { Application, type Target } from "./cost/application.js";
 import { APPLICATION, APPLICATION_METHOD } from "./cost/cases.js";
 import { redisCounts } from "./cost/counts.js";
-import { CLI_ENTRY } from "./cost/deployment.js";
 import { runLoad } from "./cost/window.js";
+import { baselineOption, cliEntryOf } from "./measuring/builds.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { cpuMs } from "./measuring/cpu-time.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "./measuring/interrupted.js";
@@ -57,7 +54,7 @@ const METHOD = `
   Redis's memory per job, including the event stream. It fails if a job is missing.`;
 
 const command = benchmark("redis", METHOD)
-  .option("--baseline <directory>", "also run this built clone, such as an earlier release")
+  .addOption(baselineOption())
   .addOption(
     new Option("--cases <names...>", "run only these cases")
       .choices(Object.keys(CASES))
@@ -75,15 +72,12 @@ const command = benchmark("redis", METHOD)
   .action(async (options: Options) => {
     requireProc();
     const { baseline } = options;
-    if (baseline !== undefined && !existsSync(path.join(baseline, CLI_ENTRY)))
-      throw new ExitError(`--baseline has no ${CLI_ENTRY}; run "npm run setup" in ${baseline}`);
     const results = new Results("The cost of a BullMQ job to Redis", SYSTEMS);
     for (const name of options.cases) {
       const systems: System[] = [];
       try {
         systems.push(await startMesh(SYSTEMS[0], packageRoot));
-        if (baseline !== undefined)
-          systems.push(await startMesh(SYSTEMS[1], path.resolve(baseline)));
+        if (baseline !== undefined) systems.push(await startMesh(SYSTEMS[1], baseline));
         systems.push(await startPlainRedis(SYSTEMS[2]));
         await CASES[name](systems, results, options);
       } finally {
@@ -97,7 +91,7 @@ await run(command);
 
 async function startMesh(name: string, checkout: string): Promise<System> {
   const settings = { redisSync: "everysec", concurrency: 1, workers: 3 } as const;
-  const system = await Taskmesh.start(settings, {}, { entry: path.join(checkout, CLI_ENTRY) });
+  const system = await Taskmesh.start(settings, {}, { entry: cliEntryOf(checkout) });
   const nodes = (await system.mesh.http.workers()).map(({ address }) => address);
   const target = { checkout, connection: { nodes } };
   return { name, redis: system.redis, target, stop: () => system.stop() };

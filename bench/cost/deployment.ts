@@ -1,9 +1,9 @@
 // One build's mesh and application, laid out in the same way for every build.
 import { execFile } from "node:child_process";
-import path from "node:path";
 import { promisify } from "node:util";
 import { descendantsOf } from "../../test/support/process-tree.js";
 import { waitFor } from "../../test/support/wait-for.js";
+import { cliEntryOf } from "../measuring/builds.js";
 import type { Part } from "../measuring/cpu-time.js";
 import { Program } from "../measuring/program.js";
 import { type Postgres, startPostgres } from "../systems/postgres.js";
@@ -12,7 +12,6 @@ import { Application, type Timings } from "./application.js";
 import type { Load } from "./cases.js";
 import { countingEnv, processCounts, redisCounts } from "./counts.js";
 
-export const CLI_ENTRY = "dist/cli/child.js";
 const NODES = { leader: "n1", "first follower": "n2", "second follower": "n3" };
 export const SERVER_PARTS = [...Object.keys(NODES), "gateway", "Redis"];
 const MESH_SETTINGS = { redisSync: "everysec", concurrency: 20, workers: 3 } as const;
@@ -40,7 +39,7 @@ export class Deployment {
 
   async start(baseEnv: NodeJS.ProcessEnv): Promise<void> {
     const env = countingEnv(baseEnv);
-    const entry = path.join(this.#checkout, CLI_ENTRY);
+    const entry = cliEntryOf(this.#checkout);
     this.#startedSystem = await Taskmesh.start({ ...MESH_SETTINGS, env }, {}, { entry });
     const { mesh } = this.#system;
     await waitFor(`${NODES.leader} is the leader`, async () => {

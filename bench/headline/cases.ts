@@ -7,7 +7,7 @@ export type Runtime = "node" | "thread" | "asyncio" | "process";
 
 const BULLMQ = ["BullMQ", "BullMQ-replicated", "BullMQ-PostgreSQL"] as const;
 
-type Peer = (typeof BULLMQ)[number] | "Celery";
+type Peer = (typeof BULLMQ)[number] | "Celery" | "JetStream";
 
 export interface Case {
   readonly label: string;
@@ -119,6 +119,23 @@ export const SINGLE_THROUGHPUT: Suite = {
   peers: BULLMQ,
   hardware: ["local"],
   cases: { "64": singleSubmitCase("64 single submissions in flight", 64) },
+};
+
+const SMALL_TASKS = drainCase(100, "noop");
+const SINGLES = { isBacklog: false, batch: 1, inFlight: 64 } as const;
+
+export const JETSTREAM: Suite = {
+  title: "Throughput compared with NATS JetStream",
+  peers: ["JetStream"],
+  hardware: ["local"],
+  cases: {
+    "64": { ...SMALL_TASKS, ...SINGLES, label: "small tasks, 64 submissions in flight" },
+    "1": { ...SMALL_TASKS, ...SINGLES, inFlight: 1, label: "one awaited submission" },
+    "64-10kb": { ...payloadCase(10), ...SINGLES, label: "10 KB tasks, 64 submissions in flight" },
+    drain: { ...SMALL_TASKS, label: "draining small tasks" },
+    "drain-batch": { ...batchCase(100), label: "draining small tasks with a batch handler" },
+    "drain-10kb": { ...payloadCase(10), isBacklog: true, label: "draining 10 KB tasks" },
+  },
 };
 
 export const PYTHON: Suite = {

@@ -3,6 +3,7 @@ import { type Command, Option } from "commander";
 import { integerParser } from "../../src/cli/context.js";
 import { ExitError } from "../../src/tooling/exit.js";
 import { print, printError } from "../../src/cli/terminal/output.js";
+import { baselineOption } from "../measuring/builds.js";
 import { benchmark, type OutputOptions } from "../measuring/command.js";
 import { formatAmount } from "../measuring/format.js";
 import { profile, profilingEnv } from "../measuring/profiles.js";
@@ -10,7 +11,7 @@ import { repeatFor, WARM_UP_METHOD, WARM_UP_MS } from "../measuring/loops.js";
 import { Results } from "../measuring/results.js";
 import { percentile } from "../measuring/statistics.js";
 import type { Case, Suite } from "./cases.js";
-import { type Contender, CONTENDERS, type Host } from "./contenders.js";
+import { type Contender, CONTENDERS, type Host, startTaskmesh } from "./contenders.js";
 import {
   HARDWARE,
   type Hardware,
@@ -22,7 +23,10 @@ import { type Sample, Trial } from "./trial.js";
 
 type SystemName = keyof typeof CONTENDERS;
 
+const BASELINE = "baseline";
+
 interface Options extends OutputOptions {
+  readonly baseline?: string;
   readonly cases?: readonly string[];
   readonly hardware?: readonly Hardware[];
   readonly only?: readonly SystemName[];
@@ -51,7 +55,7 @@ export const BULLMQ_METHOD = `
 
 const ROUNDS_METHOD = `
   ${WARM_UP_METHOD} The systems then take turns, and idle while another is measured. A throughput
-  measurement ends when Redis or PostgreSQL holds every result. The benchmark fails if a measurement
+  measurement ends when the system has stored the outcome of every task. The benchmark fails if a measurement
   overruns by a minute.`;
 
 export function comparisonOf(
@@ -73,6 +77,7 @@ export function comparisonOf(
       ).choices(Object.keys(HARDWARE)),
     )
     .addOption(new Option("--only <names...>", "measure only these systems").choices(systems))
+    .addOption(baselineOption())
     .option(
       "--rounds <count>",
       "measurements per case",
@@ -106,7 +111,7 @@ export function comparisonOf(
     );
   }
   return command.action(async (options: Options) => {
-    const results = new Results(title, systems);
+    const results = new Results(title, [...systems, BASELINE]);
     for (const suite of suites) {
       for (const hardware of options.hardware ?? suite.hardware) {
         try {
@@ -155,10 +160,13 @@ async function runSuite(
         printError(`Skipped ${name}, which ${error.message}`);
       }
     }
+    if (options.baseline !== undefined)
+      systems.push(await startTaskmesh(BASELINE, options.baseline, host));
     for (const [at, [name, workload]] of cases.entries()) {
       const trials = systems.map((system) => new Trial(system, workload, options.durationMs));
       for (const trial of trials) {
-        const coldMs = WARM_UP_MS[trial.system.name === "taskmesh" ? "mesh" : "peer"];
+        const isMesh = ["taskmesh", BASELINE].includes(trial.system.name);
+        const coldMs = WARM_UP_MS[isMesh ? "mesh" : "peer"];
         await trial.warmUp(options.warmUpMs);
         if (at === 0 && options.warmUpMs > 0)
           await repeatFor(coldMs - options.warmUpMs, () => trial.measure());

@@ -1,13 +1,18 @@
 // Each system with its servers, a producer process and a replaceable worker process.
+import path from "node:path";
 import { Redis } from "ioredis";
+import { packageRoot } from "../../test/support/built-cli.js";
 import { waitFor } from "../../test/support/wait-for.js";
+import { cliEntryOf } from "../measuring/builds.js";
 import type { Part } from "../measuring/cpu-time.js";
 import { cancelStopOnInterrupt, stopOnInterrupt } from "../measuring/interrupted.js";
 import { Program } from "../measuring/program.js";
+import { JetStream } from "../systems/jetstream.js";
 import { QUEUE, type Settings } from "../systems/queue-system.js";
 import { startRedis } from "../systems/redis.js";
 import { Taskmesh } from "../systems/taskmesh.js";
 import type { Case } from "./cases.js";
+import { MissingToolError } from "./environments.js";
 import { postgresStore, redisStore, type Store } from "./stores.js";
 
 const folder = new URL(".", import.meta.url);
@@ -64,8 +69,20 @@ async function latenciesOf(
   return (await recorder.request<RecordedLatencies>()).latenciesMs ?? [];
 }
 
-async function startTaskmesh({ env, python }: Host): Promise<Contender> {
-  const system = await Taskmesh.start({ ...SETTINGS, env });
+/** @param checkout a built clone, whose servers and SDKs are used */
+export async function startTaskmesh(
+  name: string,
+  checkout: string,
+  host: Host,
+): Promise<Contender> {
+  const { python } = host;
+  const pythonPath = path.join(checkout, "clients/python/src");
+  const env = { ...host.env, BENCH_CHECKOUT: checkout, PYTHONPATH: pythonPath };
+  const system = await Taskmesh.start(
+    { ...SETTINGS, env },
+    {},
+    { name, entry: cliEntryOf(checkout) },
+  );
   const nodes = (await system.mesh.http.workers()).map(({ address }) => address).join();
   const worker = new Program("worker", { folder, env: { ...env, TASKMESH_NODES: nodes } });
   const producer = new Program("producer", { folder, env });
@@ -143,6 +160,32 @@ async function startBullMq(name: string, store: Store, { env }: Host): Promise<C
   return bullMq;
 }
 
+async function startJetStream({ env }: Host): Promise<Contender> {
+  // Go makes its system calls without the C library.
+  if (env["LD_PRELOAD"] !== undefined)
+    throw new MissingToolError("cannot run on simulated hardware");
+  const system = await JetStream.start();
+  const worker = new Program("worker", { folder, env });
+  const producer = new Program("producer", { folder, env });
+  const program = [process.execPath, "program.mjs", "jetstream"] as const;
+  await producer.run(...program, await system.streamLeader(), QUEUE);
+  return {
+    name: "JetStream",
+    prepare: async ({ concurrency }) =>
+      worker.run(...program, await system.consumerLeader(), QUEUE, String(concurrency)),
+    submit: (workload, tasks) => produce(producer, workload, tasks),
+    latenciesMs: (workload) => latenciesOf(workload, producer, worker),
+    pause: () => system.pause(),
+    resume: () => system.resume(),
+    unfinished: () => system.unfinished(),
+    parts: async () => [...worker.parts(), ...producer.parts(), ...(await system.parts())],
+    async stop() {
+      await Promise.all([worker.stop(), producer.stop()]);
+      await system.stop();
+    },
+  };
+}
+
 /** Celery cannot pause a queue, so the backlog is built in another list and then renamed. */
 async function startCelery({ env, python, redisSync }: Host): Promise<Contender> {
   const server = await startRedis({ redisSync, env });
@@ -186,11 +229,12 @@ async function startCelery({ env, python, redisSync }: Host): Promise<Contender>
 }
 
 export const CONTENDERS = {
-  taskmesh: startTaskmesh,
+  taskmesh: (host) => startTaskmesh("taskmesh", packageRoot, host),
   BullMQ: async (host) => startBullMq("BullMQ", await redisStore(host, 0), host),
   "BullMQ-replicated": async (host) =>
     startBullMq("BullMQ-replicated", await redisStore(host, 2), host),
   "BullMQ-PostgreSQL": async (host) =>
     startBullMq("BullMQ-PostgreSQL", await postgresStore(host), host),
   Celery: startCelery,
+  JetStream: startJetStream,
 } satisfies Record<string, (host: Host) => Promise<Contender>>;

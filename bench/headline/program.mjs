@@ -1,10 +1,12 @@
 // A worker or producer as an application would write it: SYSTEM ADDRESSES QUEUE [CONCURRENCY]
-// SYSTEM is taskmesh, or what BullMQ runs on: redis, replicated or postgres.
+// SYSTEM is taskmesh, jetstream, or what BullMQ runs on: redis, replicated or postgres.
+// BENCH_CHECKOUT names the clone whose SDK taskmesh uses.
 // A producer reads one Load per line, and prints a line once all of its tasks are acknowledged.
 // Both respond to an empty request with the latencies recorded since the previous one.
 import { randomBytes } from "node:crypto";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
+import { pathToFileURL } from "node:url";
 
 /**
  * @typedef {{ text: string, sentMs?: number }} Payload
@@ -15,6 +17,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 /** Lets the previous task finish, so that the next one finds an idle system. */
 const IDLE_GAP_MS = 10;
+/** A backlog is published thousands of messages at a time, which can exceed the default of 5 s. */
+const PUBLISH_TIMEOUT_MS = 60_000;
+/** JetStream drains a backlog faster than with the default of 100. */
+const PREFETCHED_MESSAGES = 1_000;
 
 const [system, addresses = "", queue = "", slots] = process.argv.slice(2);
 const nodes = addresses.split(",");
@@ -35,15 +41,39 @@ function nowMs() {
   return Number(process.hrtime.bigint()) / 1e6;
 }
 
+/** @param {"client" | "worker"} name */
+function importSdk(name) {
+  return import(pathToFileURL(`${process.env["BENCH_CHECKOUT"]}/dist/sdk/${name}/index.js`).href);
+}
+
+async function connectToJetStream() {
+  const { connect } = await import("@nats-io/transport-node");
+  const { jetstream } = await import("@nats-io/jetstream");
+  return jetstream(await connect({ servers: addresses }), { timeout: PUBLISH_TIMEOUT_MS });
+}
+
 /** @param {number} concurrency */
 async function startWorker(concurrency) {
   if (system === "taskmesh") {
-    const { createWorker } = await import("../../dist/sdk/worker/index.js");
+    /** @type {typeof import("../../dist/sdk/worker/index.js")} */
+    const { createWorker } = await importSdk("worker");
     const batched_noop = {
       batch: { size: 50, waitMs: 0 },
       handler: (/** @type {readonly unknown[]} */ tasks) => Promise.resolve(tasks.map(() => null)),
     };
     await createWorker({ nodes, handlers: { ...handlers, batched_noop }, concurrency }).start();
+    return;
+  }
+  if (system === "jetstream") {
+    const consumer = await (await connectToJetStream()).consumers.get(queue, queue);
+    const handle = async (/** @type {import("@nats-io/jetstream").JsMsg} */ message) => {
+      await handlers[message.subject.slice(queue.length + 1)]?.({ data: message.json() });
+      message.ack();
+    };
+    await consumer.consume({
+      max_messages: PREFETCHED_MESSAGES,
+      callback: (one) => void handle(one),
+    });
     return;
   }
   const { createPostgresBackend, Worker } = await import("bullmq");
@@ -61,7 +91,8 @@ async function startWorker(concurrency) {
 /** @returns {Promise<Producer>} */
 async function startProducer() {
   if (system === "taskmesh") {
-    const { connect } = await import("../../dist/sdk/client/index.js");
+    /** @type {typeof import("../../dist/sdk/client/index.js")} */
+    const { connect } = await importSdk("client");
     const client = await connect({ nodes });
     return {
       one: (type, data) => client.submit(type, data, { queue }),
@@ -70,6 +101,12 @@ async function startProducer() {
         for (const { error } of outcomes) if (error !== undefined) throw error;
       },
     };
+  }
+  if (system === "jetstream") {
+    const client = await connectToJetStream();
+    /** @type {Producer["one"]} */
+    const one = (type, data) => client.publish(`${queue}.${type}`, JSON.stringify(data));
+    return { one, many: (type, payloads) => Promise.all(payloads.map((data) => one(type, data))) };
   }
   const { createPostgresBackend, Queue } = await import("bullmq");
   if (system === "postgres") {

@@ -1,14 +1,13 @@
 // A BullMQ producer and worker, with either one build's mesh or a plain Redis.
-import path from "node:path";
 import { packageRoot } from "../../test/support/built-cli.js";
 import type { RedisServer } from "../../test/support/redis-server.js";
 import { waitFor } from "../../test/support/wait-for.js";
+import { cliEntryOf } from "../measuring/builds.js";
 import type { Part } from "../measuring/cpu-time.js";
 import { Program } from "../measuring/program.js";
 import { startRedis } from "../systems/redis.js";
 import { Taskmesh } from "../systems/taskmesh.js";
 
-export const CLI_ENTRY = "dist/cli/child.js";
 const SETTINGS = { redisSync: "everysec", concurrency: 20, workers: 3 } as const;
 const DRAIN_TIMEOUT_MS = 120_000;
 
@@ -114,7 +113,7 @@ export class Deployment {
       this.#redis = await startRedis(SETTINGS);
       return { checkout: packageRoot, redisUrl: this.#redis.url };
     }
-    const entry = path.join(checkout, CLI_ENTRY);
+    const entry = cliEntryOf(checkout);
     this.#mesh = await Taskmesh.start({ ...SETTINGS, env }, {}, { entry });
     const { members } = await this.#mesh.mesh.http.cluster();
     return { checkout, nodes: members.map(({ address }) => address) };

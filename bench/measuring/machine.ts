@@ -3,6 +3,7 @@ import { spawnSync } from "node:child_process";
 import { readFileSync, statfsSync } from "node:fs";
 import { availableParallelism, cpus, tmpdir, totalmem } from "node:os";
 import { redisBinary } from "../../test/support/redis-server.js";
+import { findNatsServer } from "../systems/nats-binary.js";
 
 const GB = 1_024 ** 3;
 /** The filesystem type of tmpfs; see statfs(2). */
@@ -17,6 +18,7 @@ export interface Machine {
   readonly redis: string;
   readonly bullmq: string;
   readonly asynq: string;
+  readonly nats: string;
   /** If true, the logs are in memory and syncs are free, so the results do not reflect a disk. */
   readonly isTmpInMemory: boolean;
 }
@@ -37,14 +39,15 @@ export function thisMachine(): Machine {
     redis: /v=(\S+)/.exec(redis)?.[1] ?? "unknown",
     bullmq: devDependencies["bullmq"] ?? "unknown",
     asynq: /hibiken\/asynq v(\S+)/.exec(modules)?.[1] ?? "unknown",
+    nats: findNatsServer()?.version ?? "unknown",
     isTmpInMemory: statfsSync(tmpdir()).type === TMPFS_MAGIC,
   };
 }
 
 /** Returns the header lines of a results table, including the versions of its systems. */
 export function machineLines(machine: Machine, systems: readonly string[]): readonly string[] {
-  const { processor, processors, memoryGb, platform, node, redis, bullmq, asynq } = machine;
-  const versions = Object.entries({ BullMQ: bullmq, Asynq: asynq })
+  const { processor, processors, memoryGb, platform, node, redis, bullmq, asynq, nats } = machine;
+  const versions = Object.entries({ BullMQ: bullmq, Asynq: asynq, JetStream: nats })
     .filter(([system]) => systems.some((name) => name.startsWith(system)))
     .map(([system, version]) => `, ${system} ${version}`);
   return [
