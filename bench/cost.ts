@@ -11,7 +11,7 @@ import { measureWindow, runLoad } from "./cost/window.js";
 import { baselineOption } from "./measuring/builds.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { requireProc } from "./measuring/process-memory.js";
-import { profile, profilingEnv } from "./measuring/profiles.js";
+import { profile, profileOption, profilingEnv } from "./measuring/profiles.js";
 import { Results } from "./measuring/results.js";
 
 type CaseName = keyof typeof CASES;
@@ -63,7 +63,7 @@ const command = benchmark("cost", METHOD)
   .option("--warm-up <seconds>", "load before measuring", integerParser("--warm-up", 1, 600), 40)
   .option("--window <seconds>", "length of a measurement", integerParser("--window", 1, 600), 10)
   .option("--windows <count>", "measurements per case", integerParser("--windows", 1, 100), 3)
-  .option("--profile <directory>", "profile this build's processes in an extra window")
+  .addOption(profileOption("this build's processes in an extra window"))
   .action(async (options: Options) => {
     requireProc();
     const results = new Results("Cost per task", BUILDS);
@@ -81,7 +81,7 @@ async function measureCase(name: CaseName, results: Results, options: Options): 
   const deployments = [current];
   if (options.baseline !== undefined)
     deployments.push(new Deployment(BUILDS[1], options.baseline, load));
-  const env = options.profile === undefined ? {} : profilingEnv(options.profile);
+  const env = profilingEnv(options.profile);
   const starts = deployments.map((deployment) => deployment.start(env));
   try {
     await Promise.all(starts);

@@ -10,7 +10,7 @@ import { bundlePods, type Journal, Pods, type PodSettings } from "./fleet/pods.j
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { cpuTimeOf, type Part } from "./measuring/cpu-time.js";
 import { requireProc, residentMemory } from "./measuring/process-memory.js";
-import { profile, profilingEnv } from "./measuring/profiles.js";
+import { profile, profileOption, profilingEnv } from "./measuring/profiles.js";
 import { Results } from "./measuring/results.js";
 import { percentile } from "./measuring/statistics.js";
 import { Taskmesh } from "./systems/taskmesh.js";
@@ -183,7 +183,7 @@ class Fleet {
     const names = workload === LEADER_KILLED ? ["each follower"] : ["leader", "each follower"];
     const nodes = (await this.#system.parts()).filter(({ name }) => names.includes(name));
     const parts = [...nodes, ...(this.#pods[0]?.program.parts() ?? [])];
-    return profile(folder, workload.replace(/\W+/g, "-"), parts, work);
+    return profile(folder, workload, parts, work);
   }
 
   async #addJobs(signal: AbortSignal): Promise<void> {
@@ -289,11 +289,11 @@ const command = benchmark("fleet", METHOD)
     integerParser("--window", 1, 600),
     10,
   )
-  .option("--profile <directory>", "profile the nodes and one process of workers in each phase")
+  .addOption(profileOption("the nodes and one process of workers in each phase"))
   .action(async (options: Options) => {
     requireProc();
     // The nodes and the workers inherit it.
-    if (options.profile !== undefined) Object.assign(process.env, profilingEnv(options.profile));
+    Object.assign(process.env, profilingEnv(options.profile));
     const settings = { redisSync: "everysec", concurrency: 1, workers: 3 } as const;
     const system = await Taskmesh.start(settings, {}, { tls: true, tokens: true });
     const fleet = new Fleet(options, system);

@@ -10,7 +10,7 @@ import { baselineOption } from "./measuring/builds.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { cpuTimeOf } from "./measuring/cpu-time.js";
 import { requireProc, residentMemory } from "./measuring/process-memory.js";
-import { profile, profilingEnv } from "./measuring/profiles.js";
+import { profile, profileOption, profilingEnv } from "./measuring/profiles.js";
 import { Results } from "./measuring/results.js";
 import { percentile } from "./measuring/statistics.js";
 
@@ -56,7 +56,7 @@ const command = benchmark("large", METHOD)
   .option("--warm-up <seconds>", "load before measuring", integerParser("--warm-up", 1, 600), 10)
   .option("--window <seconds>", "length of a measurement", integerParser("--window", 1, 600), 20)
   .option("--rounds <count>", "measurements per system", integerParser("--rounds", 1, 100), 1)
-  .option("--profile <directory>", "profile this build's processes in an extra run")
+  .addOption(profileOption("this build's processes in an extra run"))
   .action(async (options: Options) => {
     requireProc();
     const { baseline } = options;
@@ -98,7 +98,7 @@ async function measure(name: CaseName, subject: Subject, options: Options): Prom
   const { system, checkout, results } = subject;
   const { label, warmUp, measured } = caseOf(name, options);
   const profiles = checkout === packageRoot ? options.profile : undefined;
-  const deployment = new Deployment(checkout, profiles === undefined ? {} : profilingEnv(profiles));
+  const deployment = new Deployment(checkout, profilingEnv(profiles));
   const add = (metric: string, value: number): void => results.add(system, label, metric, value);
   print(`${label}: ${system}`);
   try {

@@ -3,7 +3,7 @@
 import { integerParser } from "../src/cli/context.js";
 import { benchmark, type OutputOptions, run } from "./measuring/command.js";
 import { cpuTimeOf } from "./measuring/cpu-time.js";
-import { profile, profilingEnv } from "./measuring/profiles.js";
+import { profile, profileOption, profilingEnv } from "./measuring/profiles.js";
 import { Program } from "./measuring/program.js";
 import { Results } from "./measuring/results.js";
 import { percentile } from "./measuring/statistics.js";
@@ -42,10 +42,10 @@ const command = benchmark("streams", METHOD)
   .option("--seconds <count>", "length of a round", integerParser("--seconds", 1, 600), 15)
   .option("--rounds <count>", "rounds", integerParser("--rounds", 1, 100), 3)
   .option("--cpu", "report each process's CPU time")
-  .option("--profile <directory>", "profile the Node.js processes, which slows them down")
+  .addOption(profileOption("the Node.js processes, which slows them down"))
   .action(async (options: Options) => {
     const results = new Results("Live output", Object.values(READERS));
-    if (options.profile !== undefined) Object.assign(process.env, profilingEnv(options.profile));
+    Object.assign(process.env, profilingEnv(options.profile));
     const system = await Taskmesh.start({ redisSync: "everysec", concurrency: 1, workers: 3 });
     const [worker, reader] = [new Program("worker", { folder }), new Program("reader", { folder })];
     try {
@@ -69,7 +69,7 @@ const command = benchmark("streams", METHOD)
           };
           const profiled = parts.filter((part) => part.name !== "Redis");
           const cpu = await cpuTimeOf(options.cpu ? parts : [], () =>
-            options.profile === undefined ? read() : profile(options.profile, role, profiled, read),
+            profile(options.profile, role, profiled, read),
           );
           for (const [metric, quantile] of Object.entries(QUANTILES))
             results.add(name, workload, `${metric} delay, ms`, percentile(delaysMs, quantile));

@@ -6,7 +6,7 @@ import { print, printError } from "../../src/cli/terminal/output.js";
 import { baselineOption } from "../measuring/builds.js";
 import { benchmark, type OutputOptions } from "../measuring/command.js";
 import { formatAmount } from "../measuring/format.js";
-import { profile, profilingEnv } from "../measuring/profiles.js";
+import { profile, profileOption, profilingEnv } from "../measuring/profiles.js";
 import { repeatFor, WARM_UP_METHOD, WARM_UP_MS } from "../measuring/loops.js";
 import { Results } from "../measuring/results.js";
 import { percentile } from "../measuring/statistics.js";
@@ -103,7 +103,7 @@ export function comparisonOf(
       ]),
     )
     .option("--cpu", "also report CPU time per task for each process")
-    .option("--profile <directory>", "profile taskmesh's Node.js processes in an extra round");
+    .addOption(profileOption("taskmesh's Node.js processes in an extra round"));
   if (systems.includes("Celery")) {
     command.option(
       "--python <path>",
@@ -144,7 +144,7 @@ async function runSuite(
   const host: Host = {
     env: {
       ...simulate(hardware),
-      ...(options.profile !== undefined && profilingEnv(options.profile)),
+      ...profilingEnv(options.profile),
     },
     python: suite.peers.includes("Celery") ? (options.python ?? installPython()) : "",
     redisSync: options.redisSync ?? suite.redisSync ?? "everysec",
