@@ -39,8 +39,6 @@ import { BULLMQ_TYPE_PREFIX } from "../../../contract/jobs.js";
 import { FALLBACK_TYPE, MAX_PREFETCH } from "../../../contract/worker-protocol.js";
 import { describeFailure } from "../../../worker/attempts/outcome.js";
 
-/** Time allowed for the last stream to close cleanly. */
-const CLOSE_GRACE_MS = 50;
 /** A worker whose tasks arrive within this time of each other keeps its permit fresh for as long. */
 const STEADY_AFTER_MS = 1_000;
 /** A task that arrives alone needs only one permit. That is usual in a large fleet. */
@@ -210,9 +208,8 @@ export class MeshWorker {
     this.#agent?.entryApplied({ index, changes: this.#tasks.recordEnded(index, endings) });
     await this.#agent?.stop(graceMs, { awaitsAssignments: this.#draining });
     this.#stalls?.stop();
-    this.#group.remove(this.#member);
     this.#client?.stop();
-    await new Promise((resolve) => setTimeout(resolve, CLOSE_GRACE_MS));
+    await this.#group.remove(this.#member);
     this.#options.application.send({ kind: "stopped" });
     await this.#options.application.close();
   }

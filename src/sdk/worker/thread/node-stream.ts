@@ -186,14 +186,15 @@ export class NodeStream {
     }
   }
 
-  /** Removing the last member closes the stream. */
-  remove(member: StreamMember): void {
+  /** Removing the last member closes the stream, and resolves once it has closed. */
+  async remove(member: StreamMember): Promise<void> {
     if (!this.#members.delete(member)) return;
     this.#reconnectMs.delete(member);
     if (this.#members.size === 0) {
       clearTimeout(this.#timer);
-      this.#disconnect()?.stream.end();
+      const closed = this.#disconnect()?.stream.end();
       this.#standbys.close();
+      return closed;
     }
     const connection = this.#connection;
     const channel = connection?.stream.channels.get(member);
@@ -203,7 +204,7 @@ export class NodeStream {
       connection.stream.close(channel);
       member.onDisconnected(channel);
     } else {
-      this.#disconnect()?.stream.end();
+      void this.#disconnect()?.stream.end();
       this.#connect(connection.node);
     }
   }
@@ -389,12 +390,12 @@ export class NodeStream {
     const leader = await findOtherLeader(connection.node, channel).catch(() => undefined);
     const mayMove = [...this.#members].every((member) => member.mayMove());
     if (leader === undefined || this.#connection !== connection || !mayMove) return;
-    this.#disconnect()?.stream.end();
+    void this.#disconnect()?.stream.end();
     this.#connect(leader);
   }
 
   #reject(member: StreamMember, message: string): void {
-    this.remove(member);
+    void this.remove(member);
     member.onRejected(message);
   }
 

@@ -12,6 +12,7 @@ import type { LeaderChannel } from "../../../worker/agent/worker-agent.js";
 
 /** Reports travel in small messages, so that a stream that a proxy cuts short delivers some. */
 const REPORTS_MESSAGE_BYTES = 192 * 1_024;
+const CLOSE_GRACE_MS = 50;
 const { path, requestSerialize, responseDeserialize } = ExternalWorkerServiceService.work;
 
 export interface Channel<Worker> extends LeaderChannel {
@@ -110,10 +111,17 @@ export class WorkStream<Worker> {
     this.#byNumber.delete(number);
   }
 
-  /** Half-closes the stream after the messages so far. */
-  end(): void {
+  /** Half-closes the stream after the messages so far. Resolves once the node has read them, or has had time to. */
+  end(): Promise<void> {
     this.#writer.flush();
     this.call.end();
+    return new Promise((resolve) => {
+      const timer = setTimeout(resolve, CLOSE_GRACE_MS);
+      this.call.once("status", () => {
+        clearTimeout(timer);
+        resolve();
+      });
+    });
   }
 
   #send(number: number, kind: WorkRequest["kind"]): void {

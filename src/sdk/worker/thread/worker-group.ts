@@ -40,13 +40,14 @@ export class WorkerGroup {
     link.stream.add(member);
   }
 
-  /** This looks like a crash to the witnesses, unless the worker has left them. */
-  remove(member: StreamMember): void {
+  /** This looks like a crash to the witnesses, unless the worker has left them. See `NodeStream.remove`. */
+  remove(member: StreamMember): Promise<void> | undefined {
     const link = this.#linkOf.get(member);
-    link?.stream.remove(member);
+    const closed = link?.stream.remove(member);
     this.stopWitnessing(member);
     this.#linkOf.delete(member);
     if (link?.stream.members.size === 0) this.#links.delete(link);
+    return closed;
   }
 
   streamOf(member: StreamMember): NodeStream | undefined {
