@@ -1,7 +1,6 @@
 // The leader's handlers for named queues. Settings come from the log, and task counts from Redis and the
 // assignment table.
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
-import type { QueueLeader } from "../../queue/leader/leader.js";
 import { lineName } from "../../queue/task/backlog-query.js";
 import type { Handlers } from "../api/handlers.js";
 import type { QueueControls as Controls } from "../../gen/mesh/v1/queue.js";
@@ -9,6 +8,8 @@ import type {
   GetQueueResponse,
   ListQueuesRequest,
   ListQueuesResponse,
+  PauseQueueRequest,
+  PauseQueueResponse,
   Queue,
 } from "../../gen/mesh/v1/queue_service.js";
 import { QueueError, requireThat } from "../../contract/errors.js";
@@ -32,15 +33,16 @@ export function queueHandlers(
   names: Pick<QueueNames, "forget">,
 ): Omit<Handlers<"queues">, keyof VariableHandlers | keyof LimitHandlers> {
   const { leadership, machine, now } = node;
-  const change = async (
-    name: string,
-    commit: (queues: QueueLeader["queues"]) => Promise<Controls>,
-  ): Promise<{ queue: Queue | undefined }> => {
+  const setPaused = async (
+    request: PauseQueueRequest,
+    isPaused: boolean,
+  ): Promise<PauseQueueResponse> => {
+    const { name, operation, notice } = request;
     const { queues, recall } = leadership.requireLeader();
-    const controls = await commit(queues);
+    const { controls, published } = await queues.pause(operation, name, isPaused, request);
     await recall.recallQueue(name);
-    const [queue] = await addCounts(node, [controls]);
-    return { queue };
+    if (notice !== undefined) return { queue: { controls, counts: undefined }, published };
+    return { queue: (await addCounts(node, [controls]))[0] };
   };
   return {
     listQueues: (request) => reads.waitForCommitted().then(() => listQueues(node, request)),
@@ -68,13 +70,16 @@ export function queueHandlers(
         workerTasks: workerId === undefined ? undefined : workerTasks.size,
       };
     },
-    limitQueue: ({ name, limits, operation, only, type }) =>
-      change(name, (queues) => queues.setLimits(operation, name, limits, only, type)),
-    pauseQueue: ({ name, operation, type }) =>
-      change(name, (queues) => queues.pause(operation, name, true, type)),
-    resumeQueue: async ({ name, operation, forget }) => {
-      const response = await change(name, (queues) => queues.pause(operation, name, false));
-      if (forget === true) await names.forget(name);
+    limitQueue: async ({ name, limits, operation, only, type }) => {
+      const { queues, recall } = leadership.requireLeader();
+      const controls = await queues.setLimits(operation, name, limits, only, type);
+      await recall.recallQueue(name);
+      return { queue: (await addCounts(node, [controls]))[0] };
+    },
+    pauseQueue: (request) => setPaused(request, true),
+    resumeQueue: async (request) => {
+      const response = await setPaused(request, false);
+      if (request.forget === true) await names.forget(request.name);
       return response;
     },
     removeQueue: async ({ name, operation }) => {

@@ -29,6 +29,7 @@ import { checkConcurrency, checkWeight, resolvedRate, resolvedSpacedRate } from 
 
 /** Maximum changes waiting for the log. */
 const MAX_CHANGES_IN_FLIGHT = 256;
+const MAX_NOTICE_LENGTH = 256;
 const RETRY_AFTER_MS = 1_000;
 
 type QueueOperations = Pick<OperationLog, "run" | "reject">;
@@ -55,7 +56,7 @@ export class QueueControls {
    *
    * @throws QueueError "invalid_field", "too_many_items", "overloaded", "not_upgraded"
    */
-  setLimits(
+  async setLimits(
     operation: Operation | undefined,
     name: string,
     limits: QueueLimits | undefined,
@@ -74,30 +75,35 @@ export class QueueControls {
     // A changed limit must also suit those that are kept.
     if (only.includes("perKey."))
       resolvedLimits(mergeLimits(this.#table.limitsOf(name), resolved, only));
-    return this.#configure(operation, {
+    const command = {
       name,
       paused: undefined,
       limits: resolved,
       configured: undefined,
       only,
       type,
-    });
+    };
+    return decodeControls(await this.#configure(operation, command));
   }
 
-  /** @throws QueueError "invalid_field", "too_many_items", "overloaded" */
-  pause(
+  /**
+   * See `PauseQueueRequest` and `ResumeQueueRequest`.
+   * @throws QueueError "invalid_field", "too_many_items", "overloaded"
+   */
+  async pause(
     operation: Operation | undefined,
     name: string,
     paused: boolean,
-    type?: string,
-  ): Promise<Controls> {
-    return this.#configure(operation, {
-      name,
-      paused,
-      limits: undefined,
-      configured: undefined,
-      type,
-    });
+    { type, notice }: Pick<ConfigureQueueCommand, "type" | "notice"> = {},
+  ): Promise<{ controls: Controls; published?: boolean }> {
+    const noticeRule = `must have at most ${MAX_NOTICE_LENGTH} characters`;
+    requireThat((notice ?? "").length <= MAX_NOTICE_LENGTH, "notice", noticeRule);
+    const controls = this.get(name);
+    if (!paused && type !== undefined && controls.paused && controls.onlyFor?.paused !== type)
+      return { controls };
+    const command = { name, paused, limits: undefined, configured: undefined, notice };
+    const outcome = await this.#configure(operation, paused ? { ...command, type } : command);
+    return { controls: decodeControls(outcome), published: outcome.known.note.length > 0 };
   }
 
   /** Removes all of the queue's settings, and those that keys have in it. @param rejection why that is not possible */
@@ -119,7 +125,7 @@ export class QueueControls {
   async #configure(
     operation: Operation | undefined,
     command: ConfigureQueueCommand,
-  ): Promise<Controls> {
+  ): Promise<OperationOutcome> {
     const { name, type } = command;
     requireThat(isName(name), "name", NAME_RULE);
     if (type !== undefined) checkType(type);
@@ -128,13 +134,11 @@ export class QueueControls {
       throw new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
     }
     if (this.#table.get(name) === undefined && this.#table.size >= MAX_CONFIGURED_QUEUES) {
-      return decodeControls(await this.#operations.reject(operation, tableFullError()));
+      return this.#operations.reject(operation, tableFullError());
     }
     this.#inFlight += 1;
     try {
-      return decodeControls(
-        await this.#operations.run(operation, { $case: "configureQueue", value: command }),
-      );
+      return await this.#operations.run(operation, { $case: "configureQueue", value: command });
     } finally {
       this.#inFlight -= 1;
     }

@@ -96,6 +96,11 @@ export class MeshCalls {
     return this.#caller.outage;
   }
 
+  /** The mesh version that a node has last reported. The mesh may have been upgraded since. */
+  get version(): number {
+    return this.#deps.leaders.version;
+  }
+
   #openLane(maxWaitMs: number): Lane {
     const { recent, spans } = this.#deps;
     const send = withVersionCheck(batchSender(this.#caller), this.#caller);

@@ -1,6 +1,7 @@
 // BullMQ's queue-wide settings, as the pause and the limits of the mesh's queue. They apply only to the type of its
 // jobs, because other applications can use the same queue. A setting for the whole queue is BullMQ's to change only
 // if the queue has no other work.
+import { VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { QueueLimits } from "../../gen/mesh/v1/queue.js";
 import { unsupported } from "./errors.js";
 import type { MeshQueue } from "./mesh-queue.js";
@@ -74,11 +75,16 @@ export async function writeMeta(
 
 /** The event of a pause follows that of the last job that started, and the event of a resume precedes the next. */
 export async function setPaused(queue: MeshQueue, isPaused: boolean): Promise<void> {
-  const name = queue.meshName;
+  const { session, meshName: name, taskType: type } = queue;
+  const event = { event: isPaused ? "paused" : "resumed" };
+  const request = { name, type, notice: JSON.stringify([event]) };
+  if (isPaused || session.meshVersion >= VERSION_9) {
+    const { published } = await session.change(isPaused ? "pauseQueue" : "resumeQueue", request);
+    if (published === true) return;
+  }
   if (!isPaused && (await restrictsOtherWork(queue, "paused"))) return;
-  if (isPaused) await queue.session.change("pauseQueue", { name, type: queue.taskType });
-  await queue.transact([queue.publish({ event: isPaused ? "paused" : "resumed" })]);
-  if (!isPaused) await queue.session.change("resumeQueue", { name });
+  await queue.transact([queue.publish(event)]);
+  if (!isPaused) await session.change("resumeQueue", { name });
 }
 
 /**

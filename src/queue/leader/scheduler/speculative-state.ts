@@ -36,6 +36,9 @@ import type { Outgoing } from "./outgoing-commands.js";
 import type { PromotionClock } from "./promotion-clock.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 
+/** See `ConfigureQueueCommand.notice`. */
+const PUBLISHED_NOTE = Buffer.of(1);
+
 export interface SpeculativeStateParts {
   readonly table: AssignmentTable;
   readonly workers: WorkerDirectory;
@@ -194,13 +197,16 @@ export class SpeculativeState {
       // Only Redis knows when a suspended task resumes.
       if (release.suspension === undefined) this.#applyRelease(release, index, atMs);
     }
-    const operations = outgoing.operations.map((one) => this.#applyOperation(one, index, atMs));
+    const notices: Command[] = [];
+    const operations = outgoing.operations.map((one) =>
+      withoutNotice(this.#applyOperation(one, index, atMs, notices)),
+    );
     for (const { kind } of outgoing.others) {
       if (kind?.$case !== "overdue") continue;
       for (const id of kind.value.taskIds) this.#applyOverdue(id, index, atMs);
     }
     const others = outgoing.others.map((command) => this.#withoutRunningQueues(command));
-    return { ...outgoing, operations, others };
+    return { ...outgoing, operations, others: [...notices, ...others] };
   }
 
   /** See `ExpireCommand.forgotten`. The gates lack the attempts whose end is proposed, and the table the newest ones. */
@@ -295,8 +301,16 @@ export class SpeculativeState {
     else pending.add(pendingFromRelease(running, release), index);
   }
 
-  /** Duplicate and expired operations have no effect, so they must not change the speculative state. */
-  #applyOperation(operate: OperateCommand, index: number, atMs: number): OperateCommand {
+  /**
+   * Duplicate and expired operations have no effect, so they must not change the speculative state.
+   * @param notices receives the command that publishes the operation's notice
+   */
+  #applyOperation(
+    operate: OperateCommand,
+    index: number,
+    atMs: number,
+    notices: Command[],
+  ): OperateCommand {
     const { operation, command } = operate;
     if (operation === undefined || !this.#takesEffect(operation, index, atMs))
       return withoutTasks(operate);
@@ -311,9 +325,15 @@ export class SpeculativeState {
       }
     } else if (kind?.$case === "configureQueue") {
       // Assignments come last in an entry, so the new settings already apply to this one.
-      const wasOrdered = gates.isOrdered(kind.value.name);
+      const { name, paused, notice } = kind.value;
+      const wasOrdered = gates.isOrdered(name);
       gates.configure(kind.value, atMs);
-      pending.controlsChanged(kind.value.name, wasOrdered);
+      pending.controlsChanged(name, wasOrdered);
+      if (notice === undefined || (paused === true && gates.running(name) > 0)) return operate;
+      const write = { conditions: [], changes: [], notices: [notice] };
+      const value = { writes: [{ id: "", queue: name, write }] };
+      notices.push({ kind: { $case: "writeVariables", value } });
+      return { ...operate, note: PUBLISHED_NOTE };
     } else if (kind?.$case === "configureLimit") {
       gates.configureLimit(kind.value, atMs);
       if (kind.value.key !== "") pending.keyChanged(kind.value.key);
@@ -385,6 +405,13 @@ function withQueueRetention(submitted: TaskDefinition, gates: QueueGates): TaskD
   const { completedMs, deadMs, completedCount, deadCount } = rule;
   const countedByQueue = (completedCount ?? deadCount) !== undefined || undefined;
   return { ...task, queueRetention: { completedMs, deadMs }, countedByQueue };
+}
+
+function withoutNotice(operate: OperateCommand): OperateCommand {
+  const kind = operate.command?.kind;
+  if (kind?.$case !== "configureQueue") return operate;
+  const value = { ...kind.value, notice: undefined };
+  return { ...operate, command: { kind: { $case: "configureQueue", value } } };
 }
 
 /**
