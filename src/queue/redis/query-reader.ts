@@ -11,7 +11,9 @@ import type {
   TaskRange,
 } from "../../gen/mesh/v1/query.js";
 import { Task, TaskState, TaskStatus } from "../../gen/mesh/v1/task.js";
+import { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { TaskRef } from "../../gen/mesh/v1/transaction.js";
+import { decryptLine } from "../../security/encryption/decrypt.js";
 import { checkStates, checkTaskRef } from "../task/define-transaction.js";
 import { stateDigits, writeTaskRef } from "./apply/transaction-encoder.js";
 import { parseVariableKey } from "./keys.js";
@@ -67,9 +69,9 @@ export class QueryReader extends Keyspace {
     const pages = asArray(readPacked(reply)).map((page) => {
       const [count, cursor, tasks, variables] = asArray(page);
       const found = asArray(tasks).map((task) => {
-        const [stored, progress, list] = asArray(task);
+        const [stored, progress, list, log] = asArray(task);
         const state = decodeRunState(asBytes(stored));
-        return { id: definitionOf(state).id, state, progress: asText(progress), variables: list };
+        return { id: definitionOf(state).id, state, progress: asText(progress), list, log };
       });
       return { count, cursor, found, variables };
     });
@@ -92,12 +94,15 @@ export class QueryReader extends Keyspace {
         nextAfter: lastKey === "" ? undefined : parseVariableKey(lastKey).key,
         variables: variablesOf(variables),
         // A task with large data may have been deleted since the script ran.
-        tasks: found.flatMap(({ id, state, variables: list }) => {
+        tasks: found.flatMap(({ id, state, list, log }) => {
           if (state.queue !== request.name) return foreignTask(id, state);
           const task = tasks.get(id);
-          return task === undefined
-            ? []
-            : { ...describe(state), task, variables: variablesOf(list) };
+          if (task === undefined) return [];
+          const lines = asArray(log ?? []).map((line) =>
+            decryptLine(id, TaskLogLine.decode(asBytes(line)), this.keyring),
+          );
+          const page = log === undefined ? undefined : { lines, nextCursor: "" };
+          return { ...describe(state), task, variables: variablesOf(list), log: page };
         }),
       };
     });
@@ -152,7 +157,7 @@ function encodeRequest(
   return w.finish();
 }
 
-function writeQuery(w: PackedWriter, { kind }: Query, queue: string): void {
+function writeQuery(w: PackedWriter, { kind, withLog }: Query, queue: string): void {
   const writeRef = (ref: TaskRef | undefined, field: string): void => {
     if (ref !== undefined) checkTaskRef(ref, field);
     writeTaskRef(w, ref && { ...ref, queue }, queue);
@@ -161,6 +166,7 @@ function writeQuery(w: PackedWriter, { kind }: Query, queue: string): void {
     case "task":
       w.array(TASK_QUERY.LENGTH).number(QUERY_KIND.TASK);
       writeRef(kind.value, "queries.task");
+      w.boolean(withLog === true);
       return;
     case "range": {
       const { blocking, reversed, start, end, limit, cursor } = kind.value;

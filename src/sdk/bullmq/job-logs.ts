@@ -57,8 +57,9 @@ export async function appendLog(
 }
 
 export async function readLog(queue: MeshQueue, jobId: string): Promise<string[]> {
-  const job = await queue.findJob(jobId);
-  return job === undefined ? [] : readTaskLog(queue, job.task.id);
+  const { task, log } = (await queue.findTask(queue.jobRef(jobId), true)) ?? {};
+  if (task === undefined) return [];
+  return log?.lines.map(({ message }) => message) ?? readTaskLog(queue, task.id);
 }
 
 export async function readTaskLog(queue: MeshQueue, taskId: string): Promise<string[]> {

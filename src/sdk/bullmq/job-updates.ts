@@ -2,14 +2,16 @@
 // still as it was read.
 import type { JobProgress, RetryOptions } from "bullmq";
 import { TaskState } from "../../gen/mesh/v1/task.js";
-import type { Change, Condition, TaskRef } from "../../gen/mesh/v1/transaction.js";
+import type { Change, Condition, Report, TaskRef } from "../../gen/mesh/v1/transaction.js";
 import {
   atEnd,
   atTime,
   cappedMs,
   edit,
   exists,
+  inState,
   pushedBack,
+  report,
   variableRef,
   write,
 } from "./changes.js";
@@ -64,27 +66,42 @@ async function writeToJob(
   jobId: string,
   command: string,
   changesOf: (ref: TaskRef) => Change[],
-): Promise<void> {
+  ordered = false,
+): Promise<Report[]> {
   const held = queue.held.get(jobId);
   const ref = held === undefined ? queue.jobRef(jobId) : queue.taskRef(held.job.task.id);
-  const { applied } = await queue.transact(
+  const { applied, reports } = await queue.transact(
     changesOf(ref),
-    { conditions: [exists(ref)] },
+    { conditions: [exists(ref)], ordered },
     held === undefined
       ? { scope: queue.callerScope }
       : { isPatient: true, scope: attemptScope(held.attempt.assignment, held.consumer.scope) },
   );
   if (!applied) throw missingJob(jobId, command);
+  return reports;
 }
 
-export function updateData(queue: MeshQueue, jobId: string, data: unknown): Promise<void> {
+/**
+ * Overrides the data with a variable, which needs no read.
+ * @param rewrites replaces the envelope instead, which frees the old data, unless the job is active
+ */
+export async function updateData(
+  queue: MeshQueue,
+  jobId: string,
+  data: unknown,
+  rewrites = false,
+): Promise<void> {
   const json = jsonOf(data) ?? "{}";
   checkDataSize(`the job "${jobId}"`, json);
   const override = (ref: TaskRef): Change[] => [
     write(variableRef(ref, `${CHANGES_PREFIX}data`), { $case: "text", value: json }),
   ];
-  if (queue.held.has(jobId)) return writeToJob(queue, jobId, "updateData", override);
-  return changeJob(queue, jobId, "updateData", ({ state, envelope }, ref) =>
+  if (!rewrites) {
+    // Unless the transaction is ordered, a waiting job could start with its old data after the update.
+    await writeToJob(queue, jobId, "updateData", override, !queue.held.has(jobId));
+    return;
+  }
+  await changeJob(queue, jobId, "updateData", ({ state, envelope }, ref) =>
     state === TaskState.RUNNING
       ? override(ref)
       : [
@@ -95,7 +112,7 @@ export function updateData(queue: MeshQueue, jobId: string, data: unknown): Prom
 }
 
 /** Stores the last value, and publishes all. Each is JSON text, or empty for undefined. */
-export function updateProgress(
+export async function updateProgress(
   queue: MeshQueue,
   jobId: string,
   values: readonly string[],
@@ -104,7 +121,7 @@ export function updateProgress(
   const progress = last ? (JSON.parse(last) as JobProgress) : undefined;
   if (progress !== undefined) queue.held.get(jobId)?.showProgress(progress);
   const events = values.map((data) => ({ event: "progress", jobId, data: data || "null" }));
-  return writeToJob(queue, jobId, "updateProgress", (ref) => [
+  await writeToJob(queue, jobId, "updateProgress", (ref) => [
     ...writeChanges(ref, { progress }),
     queue.publish(...events),
   ]);
@@ -134,7 +151,7 @@ export function promote(queue: MeshQueue, jobId: string): Promise<void> {
   });
 }
 
-export function changePriority(
+export async function changePriority(
   queue: MeshQueue,
   jobId: string,
   priority: number,
@@ -142,10 +159,16 @@ export function changePriority(
 ): Promise<void> {
   const rank = queue.session.rankOf(priority);
   const placement = isLifo ? pushedBack(jobId, priority) : atEnd(false);
-  return changeJob(queue, jobId, "changePriority", ({ state }, ref) => [
-    edit(ref, { rank, placement: state === TaskState.PENDING ? placement : undefined }),
-    ...writeChanges(ref, { priority }),
-  ]);
+  const change = (): Promise<Report[]> =>
+    writeToJob(queue, jobId, "changePriority", (ref) => [
+      edit(ref, { rank }),
+      edit(inState(ref, TaskState.PENDING), { placement }),
+      ...writeChanges(ref, { priority }),
+      report(0, ref),
+    ]);
+  const [externalId] = await change();
+  // Only a listed task has a rank.
+  if (externalId?.value === "") await findListedJob(queue, jobId).then(change);
 }
 
 export function retryJob(

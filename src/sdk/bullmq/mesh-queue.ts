@@ -255,7 +255,7 @@ export class MeshQueue {
   async workers(): Promise<Worker[]> {
     const { workers } = await this.session.call("listWorkers", {});
     return workers.filter(
-      ({ types, state }) => types.includes(this.taskType) && state !== WorkerState.LOST,
+      ({ types, state }) => types.includes(this.taskType) && state === WorkerState.ACTIVE,
     );
   }
 
@@ -285,8 +285,9 @@ export class MeshQueue {
     }
   }
 
-  async findTask(ref: TaskRef): Promise<FoundTask | undefined> {
-    return (await this.query({ kind: { $case: "task", value: ref } })).tasks.find(this.#isJob);
+  async findTask(ref: TaskRef, withLog?: true): Promise<FoundTask | undefined> {
+    const { tasks } = await this.query({ kind: { $case: "task", value: ref }, withLog });
+    return tasks.find(this.#isJob);
   }
 
   /** Other applications can use the same queue. */

@@ -1,7 +1,7 @@
 -- Runs the queries of one call; see query.proto and query-reader.ts.
 -- KEYS[1]  prefix of the mesh, see keys.lua
 -- ARGV[1]  a QUERY_REQUEST in MessagePack
--- Returns  in MessagePack, for each query that fits: {count, cursor, {{state, progress, variables}, …}, variables}.
+-- Returns  in MessagePack, for each query that fits: {count, cursor, {{state, progress, variables, log}, …}, variables}.
 --          Variables are {stored key, stored value, …}.
 --- @uses keys.lua: KEY
 --- @uses ledger.lua: ledger
@@ -9,28 +9,39 @@
 --- @uses task-refs.lua: refs
 --- @uses variable-pages.lua: bytes_left, count_with, keys_with, read_variables
 
-local MAX_TASK_VARIABLES = 100
+local MAX_TASK_VARIABLES, MAX_LOG_LINES = 100, 100
 --- @unpacks QUERY_REQUEST
 local queue, now_ms, max_bytes, variable_prefix, queries = unpack((cmsgpack.unpack(ARGV[1])))
 bytes_left = max_bytes
 
-local function add_task(list, id)
+local function add_task(list, id, log)
   local stored = redis.call("GET", KEY.STATE .. id)
   local keys = variable_prefix == "" and {}
     or keys_with(refs.variable_key(queue, id, variable_prefix), "", MAX_TASK_VARIABLES)
-  list[#list + 1] = { stored, redis.call("GET", KEY.PROGRESS .. id) or "", (read_variables(keys, MAX_TASK_VARIABLES)) }
+  list[#list + 1] =
+    { stored, redis.call("GET", KEY.PROGRESS .. id) or "", (read_variables(keys, MAX_TASK_VARIABLES)), log }
   bytes_left = bytes_left
     - #stored
     - ledger.unchecked("STRLEN", KEY.DATA .. id)
     - ledger.unchecked("STRLEN", KEY.RESULT_OF .. id)
 end
 
+local function read_log(key)
+  if redis.call("XLEN", key) > MAX_LOG_LINES then return nil end
+  local lines = {}
+  for i, item in ipairs(redis.call("XRANGE", key, "-", "+")) do
+    lines[i] = item[2][2]
+    bytes_left = bytes_left - #lines[i]
+  end
+  return lines
+end
+
 local run = {}
 
 --- @unpacks TASK_QUERY
-run[QUERY_KIND.TASK] = function(ref)
+run[QUERY_KIND.TASK] = function(ref, with_log)
   local id, list = refs.find(ref, now_ms, 0), {}
-  if id then add_task(list, id) end
+  if id then add_task(list, id, with_log and read_log(KEY.LOG .. id) or nil) end
   return { id and 1 or 0, "", list, {} }
 end
 

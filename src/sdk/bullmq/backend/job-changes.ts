@@ -36,10 +36,12 @@ export abstract class JobChangeCalls extends JobReadCalls {
 
   // Changing jobs
 
-  updateData({ id = "" }: MinimalJob, data: unknown): Promise<void> {
-    const mode = this.meshQueue.held.has(id) ? "send" : "plan";
+  updateData({ id = "", finishedOn }: MinimalJob, data: unknown): Promise<void> {
+    // Applications update a finished job in order to discard its data.
+    const rewrites = Boolean(finishedOn);
+    const mode = rewrites ? "plan" : "send";
     return this.calls.run({ mode, jobId: id, kind: "updateData" }, (queue) =>
-      updates.updateData(queue, id, data),
+      updates.updateData(queue, id, data, rewrites),
     );
   }
 
@@ -88,7 +90,7 @@ export abstract class JobChangeCalls extends JobReadCalls {
   }
 
   changePriority(jobId: string, priority = 0, lifo = false): Promise<void> {
-    return this.calls.plan(jobId, "change", (queue) =>
+    return this.calls.plan(jobId, "changePriority", (queue) =>
       updates.changePriority(queue, jobId, priority, lifo),
     );
   }

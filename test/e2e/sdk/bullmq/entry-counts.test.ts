@@ -5,12 +5,16 @@ import { Duplex } from "node:stream";
 import { setTimeout as sleep } from "node:timers/promises";
 import { setDefaultBackendFactory } from "bullmq";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { MeshCalls } from "../../../../src/rpc/calls/mesh-calls.js";
+import { newOperation } from "../../../../src/rpc/transport/operation-id.js";
 import { taskmeshBackend } from "../../../../src/sdk/bullmq/index.js";
+import { Session } from "../../../../src/sdk/bullmq/session.js";
 import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
 import { waitFor } from "../../../support/wait-for.js";
 import { Application, type TestWorker } from "./application.js";
 
 const JOBS = 150;
+const REPETITIONS = 20;
 let mesh: TestMesh;
 
 beforeAll(async () => {
@@ -107,6 +111,75 @@ test("with 40 queues, a lone job with an ID takes three entries, no read and no 
     (countSent(/\/Work$/) + countSent(/\/Hold$/, "~")) / ((performance.now() - startMs) / 1_000);
   expect(perSecond).toBeGreaterThan(0);
   expect(perSecond).toBeLessThan(15);
+});
+
+/** Counts the calls that clients make, and the log entries, for each repetition of `work`. */
+async function costOf(work: (index: number) => Promise<unknown>): Promise<object> {
+  const calls = vi.spyOn(MeshCalls.prototype, "call");
+  const before = await mesh.http.cluster();
+  calls.mockClear();
+  for (let index = 0; index < REPETITIONS; index += 1) await work(index);
+  const counts: Record<string, number> = {};
+  for (const [name] of calls.mock.calls) counts[name] = (counts[name] ?? 0) + 1;
+  calls.mockRestore();
+  counts["entries"] = (await mesh.http.cluster()).commitIndex - before.commitIndex;
+  return Object.fromEntries(
+    Object.entries(counts)
+      .map(([name, count]) => [name, Math.round(count / REPETITIONS)] as const)
+      .filter(([, count]) => count > 0),
+  );
+}
+
+test("a call for one job takes one round trip, and one entry if it writes", async () => {
+  const queue = (await openAtFollower("single")).queue();
+  const jobs = await queue.addBulk(
+    Array.from({ length: REPETITIONS }, (_, index) => ({
+      name: "job",
+      data: {},
+      opts: { jobId: index % 2 === 0 ? `own-${index}` : undefined },
+    })),
+  );
+  await Promise.all(jobs.map((job) => job.log("line")));
+  const write = { transact: 1, entries: 1 };
+
+  expect(await costOf((n) => queue.getJobLogs(jobs[n].id ?? ""))).toEqual({ queryQueue: 1 });
+  expect(await costOf((n) => jobs[n].updateData(n))).toEqual(write);
+  expect(await costOf((n) => jobs[n].changePriority({ priority: 2 }))).toEqual(write);
+  expect(await costOf(() => queue.add("job", {}, { jobId: "own-0" }))).toEqual(write);
+});
+
+test("pause and resume each take one call and one entry, which holds their event", async () => {
+  const app = await openAtFollower("paused");
+  const [queue, events] = [app.queue(), await app.events()];
+  const seen: string[] = [];
+  for (const name of ["paused", "resumed"] as const) events.on(name, () => seen.push(name));
+
+  const cost = await costOf(() => queue.pause().then(() => queue.resume()));
+
+  expect(cost).toEqual({ pauseQueue: 1, resumeQueue: 1, entries: 2 });
+  const expected = Array.from({ length: REPETITIONS }, () => ["paused", "resumed"]).flat();
+  await expect.poll(() => seen).toEqual(expected);
+});
+
+test("a notice is published once, and not with the pause of a queue that runs a job", async () => {
+  const app = await openAtFollower("notices");
+  const [queue, events] = [app.queue(), await app.events()];
+  const seen: string[] = [];
+  for (const name of ["active", "paused", "resumed"] as const)
+    events.on(name, () => seen.push(name));
+  const session = new Session({ nodes: [mesh.addressOf("n1")] });
+  onTestFinished(session.acquire());
+  const notice = JSON.stringify([{ event: "resumed" }]);
+  const resume = { name: "notices", notice, operation: newOperation(Date.now()) };
+
+  const responses = await Promise.all([1, 2].map(() => session.call("resumeQueue", resume)));
+  await queue.add("job", {});
+  await app.worker(null).getNextJob("token");
+  responses.push(await session.change("pauseQueue", { name: "notices", notice }));
+  await queue.pause();
+
+  expect(responses.map(({ published }) => published)).toEqual([true, true, false]);
+  await expect.poll(() => seen).toEqual(["resumed", "active", "paused"]);
 });
 
 test("only BullMQ serializes and parses a job's data, and only its worker decodes it", async () => {
