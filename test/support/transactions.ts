@@ -5,6 +5,7 @@ import {
   type AttemptEnd,
   type Change,
   type Condition,
+  EachChange,
   EditChange,
   IncrementChange,
   NoticeChange,
@@ -107,6 +108,15 @@ export const changes = {
   branch: (tests: Condition[], list: Change[], exits = false): Change => ({
     kind: { $case: "branch", value: { conditions: tests, changes: list, exits } },
   }),
+  each: (fields: Partial<EachChange>, list: Change[]): Change => {
+    const value = withDefaults(EachChange, {
+      limit: 100,
+      type: "manual",
+      changes: list,
+      ...fields,
+    });
+    return { kind: { $case: "each", value } };
+  },
   submit: (fields: Partial<SubmitTaskRequest>, listing: Partial<SubmitChange> = {}): Change => {
     const defaults = { type: "manual", data: "1", acceptsUnknownType: true };
     const value = withDefaults(SubmitTaskRequest, { ...defaults, ...fields });

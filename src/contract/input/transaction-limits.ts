@@ -23,7 +23,7 @@ export const TRANSACTION_LIMITS = {
   errorLength: 65_536,
   rank: 9_999_999,
   trimmedTasks: 10_000,
-  /** Queries per call, and tasks or variables per query. */
+  /** Queries per call, and tasks or variables per query or `EachChange`. */
   queries: 1_000,
 } as const;
 

@@ -55,4 +55,6 @@ export const RULE = {
   MANY_RECORDS: 9,
   /** A stream gets a gap if it lacks the last chunks of an attempt. */
   COUNTED_CHUNKS: 9,
+  /** A listed task keeps the stamp of its submission. */
+  STAMPS: 9,
 } as const;

@@ -3,19 +3,13 @@
 import { requireThat } from "../../contract/errors.js";
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
 import { TRANSACTION_LIMITS as LIMITS } from "../../contract/input/transaction-limits.js";
-import type {
-  FoundTask,
-  Query,
-  QueryQueueRequest,
-  QueryResult,
-  TaskRange,
-} from "../../gen/mesh/v1/query.js";
+import type { FoundTask, Query, QueryQueueRequest, QueryResult } from "../../gen/mesh/v1/query.js";
 import { Task, TaskState, TaskStatus } from "../../gen/mesh/v1/task.js";
 import { TaskLogLine } from "../../gen/mesh/v1/task_log.js";
 import type { TaskRef } from "../../gen/mesh/v1/transaction.js";
 import { decryptLine } from "../../security/encryption/decrypt.js";
 import { checkStates, checkTaskRef } from "../task/define-transaction.js";
-import { stateDigits, writeTaskRef } from "./apply/transaction-encoder.js";
+import { boundsOf, LAST, stateDigits, writeTaskRef } from "./apply/transaction-encoder.js";
 import { parseVariableKey } from "./keys.js";
 import {
   asArray,
@@ -41,11 +35,6 @@ import {
 } from "./records/layouts.js";
 
 const MAX_RESPONSE_BYTES = 2 * 1_048_576;
-/** Sorts after every digit and every character of a task ID. */
-const LAST = "~";
-/** Sorts after every digit, and before the name of a list. */
-const END_OF_LIST = ":";
-const MAX_TIME_MS = 99_999_999_999_999;
 const EMPTY_TASK = Task.decode(new Uint8Array());
 
 const STATES_OF_STATUS: Partial<Record<TaskStatus, readonly [TaskState, ...TaskState[]]>> = {
@@ -121,6 +110,7 @@ function describe({
     revision: changedIndex,
     blockers: listing?.blockers ?? 0,
     blocks: listing?.blocks ?? false,
+    rerunAfter: listing?.rerunAfter,
   };
 }
 
@@ -169,7 +159,9 @@ function writeQuery(w: PackedWriter, { kind, withLog }: Query, queue: string): v
       w.boolean(withLog === true);
       return;
     case "range": {
-      const { blocking, reversed, start, end, limit, cursor } = kind.value;
+      const { state, list, blocking, reversed, start, end, limit, cursor } = kind.value;
+      if (blocking === undefined) checkStates([state], "queries.range.state");
+      requireThat(!list || isName(list), "queries.range.list", NAME_RULE);
       const [from, to] = blocking === undefined ? boundsOf(kind.value) : ["", LAST];
       w.array(RANGE_QUERY.LENGTH).number(QUERY_KIND.RANGE);
       writeRef(blocking, "queries.range.blocking");
@@ -204,20 +196,6 @@ function writeQuery(w: PackedWriter, { kind, withLog }: Query, queue: string): v
     case undefined:
       requireThat(false, "queries", "has an item without a known kind");
   }
-}
-
-/** The first sort key of a range and the first one after it. See listing.lua. */
-function boundsOf({ state, minRank, maxRank, beforeMs, list }: TaskRange): [string, string] {
-  checkStates([state], "queries.range.state");
-  requireThat(!list || isName(list), "queries.range.list", NAME_RULE);
-  const start = stateDigits([state]) + (list ? `:${list}:` : "");
-  const rankKey = (rank: number): string =>
-    `${start}1${String(Math.min(rank, LIMITS.rank)).padStart(7, "0")}`;
-  if (state === TaskState.PENDING && (minRank > 0 || maxRank !== undefined))
-    return [rankKey(minRank), rankKey(maxRank ?? LIMITS.rank) + LAST];
-  if (state === TaskState.PENDING || beforeMs === undefined)
-    return [start, start + (list === undefined ? LAST : END_OF_LIST)];
-  return [start, start + String(Math.min(Math.max(0, beforeMs), MAX_TIME_MS)).padStart(14, "0")];
 }
 
 function checkedLimit(limit: number, field: string): number {

@@ -79,7 +79,8 @@ export function submissionsOf(
 /** The tasks that a list of changes may edit, cancel or delete. Only Redis knows whether it does. */
 export function changedTasksOf(changes: readonly Change[], found: TaskRef[] = []): TaskRef[] {
   for (const { kind } of changes) {
-    if (kind?.$case === "branch") changedTasksOf(kind.value.changes, found);
+    if (kind?.$case === "branch" || kind?.$case === "each")
+      changedTasksOf(kind.value.changes, found);
     else if (kind?.$case === "cancel") found.push(kind.value);
     else if ((kind?.$case === "edit" || kind?.$case === "delete") && kind.value.task)
       found.push(kind.value.task);

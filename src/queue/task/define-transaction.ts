@@ -3,6 +3,7 @@
 import { ulid } from "ulid";
 import { QueueError, requireThat } from "../../contract/errors.js";
 import {
+  checkType,
   defineEdit,
   defineTask,
   maxLargeDataBytesOf,
@@ -11,6 +12,7 @@ import {
 import { isName, isUlid, NAME_RULE } from "../../contract/input/identifiers.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
+import { notUpgraded, VERSION_9 } from "../../contract/input/mesh-versions.js";
 import {
   NUMBERED_PREFIX_LENGTH,
   TRANSACTION_LIMITS as LIMITS,
@@ -21,12 +23,14 @@ import {
   tooLargeRule,
 } from "../../contract/input/value-limits.js";
 import { checkText, VARIABLE_LIMITS } from "../../contract/input/variable-rules.js";
+import { LIMIT_PATHS } from "../../contract/resources/queue.js";
 import type { Finish, LoggedTransaction } from "../../gen/mesh/v1/command.js";
 import { AttemptOutcome, type TaskDefinition, TaskState } from "../../gen/mesh/v1/task.js";
 import {
   type AttemptEnd,
   type Change,
   type Condition,
+  type EachChange,
   type EditChange,
   type Finished,
   OnChildFailure,
@@ -39,10 +43,15 @@ import {
 } from "../../gen/mesh/v1/transaction.js";
 
 const FINISHED_STATES = [TaskState.COMPLETED, TaskState.DEAD, TaskState.CANCELLED];
+/** The changes that an `EachChange` may have. The others could make a small command store any amount of data. */
+const REPEATABLE = new Set(["branch", "edit", "cancel", "delete", "publish", "report"]);
+/** What a reset counts toward the limits of a call. The nodes store it as an operation. */
+const RESET_ITEMS = 1_000;
 const NUMBER_PADDING = "0000000000";
 
 export interface TransactionContext {
   readonly nowMs: number;
+  readonly version: number;
   readonly defaults: SubmissionDefaults;
   /** The queues that the caller may access. Undefined for all. */
   readonly within: readonly string[] | undefined;
@@ -76,9 +85,14 @@ export function isById({ id, numbered, uniqueKey, link }: TaskRef): boolean {
 }
 
 /** @throws QueueError "invalid_field" */
-export function checkTaskRef(ref: TaskRef | undefined, field: string): asserts ref is TaskRef {
+export function checkTaskRef(
+  ref: TaskRef | undefined,
+  field: string,
+  hasCurrent = false,
+): asserts ref is TaskRef {
   const { id = "", numbered = false, uniqueKey = "", link = "", states = [] } = ref ?? {};
-  requireThat(id + uniqueKey + link !== "", field, "must have an id, a uniqueKey or a link");
+  const selectsTask = id + uniqueKey + link !== "" || (hasCurrent && ref !== undefined);
+  requireThat(selectsTask, field, "must have an id, a uniqueKey or a link");
   if (id !== "" && !isUlid(numbered ? id + NUMBER_PADDING : id)) throw invalidId(field, numbered);
   requireThat(uniqueKey.length + link.length <= LIMITS.keyLength, field, KEY_RULE);
   checkStates(states, field);
@@ -113,6 +127,7 @@ class Definer {
   readonly #transaction: Transaction;
   readonly #context: TransactionContext;
   readonly #footprint: Footprint;
+  #isInEach = false;
 
   constructor(transaction: Transaction, context: TransactionContext, footprint: Footprint) {
     this.#transaction = transaction;
@@ -121,11 +136,12 @@ class Definer {
   }
 
   define(): LoggedTransaction {
-    const { queue, conditions, attempt, changes, ordered } = this.#transaction;
+    const { queue, conditions, attempt, changes, ordered, resets } = this.#transaction;
     this.#checkQueue(queue);
     const isAlone = attempt === undefined || conditions.length === 0;
     requireThat(isAlone, "conditions", "cannot be combined with attempt: use a branch");
-    if (ordered) this.#footprint.closedQueues.add(queue);
+    if (resets !== undefined) this.#checkResets(resets);
+    if (ordered || resets !== undefined) this.#footprint.closedQueues.add(queue);
     for (const condition of conditions) this.#checkCondition(condition);
     return {
       queue,
@@ -133,6 +149,22 @@ class Definer {
       ending: attempt && this.#defineEnding(attempt),
       changes: this.#defineChanges(changes, 0),
     };
+  }
+
+  /** Every node applies a reset, so nothing that only Redis knows may prevent the transaction. */
+  #checkResets(paths: string): void {
+    const { conditions, attempt } = this.#transaction;
+    this.#requireVersion9("resets");
+    const isCertain = conditions.length === 0 && attempt === undefined;
+    requireThat(isCertain, "resets", "cannot be combined with conditions or attempt");
+    const isKnown = paths.split(",").every((path) => LIMIT_PATHS.includes(path));
+    requireThat(isKnown, "resets", `must name some of ${LIMIT_PATHS.join(", ")}`);
+    this.#footprint.items += RESET_ITEMS;
+    this.#footprint.bytes += paths.length;
+  }
+
+  #requireVersion9(field: string): void {
+    if (this.#context.version < VERSION_9) throw notUpgraded(field, VERSION_9);
   }
 
   /** The leader fills in the times when it proposes the transaction. */
@@ -172,7 +204,11 @@ class Definer {
 
   #defineChange(change: Change, depth: number): Change {
     const { kind } = change;
+    if (this.#isInEach && !REPEATABLE.has(kind?.$case ?? ""))
+      requireThat(false, "each.changes", `must be one of ${[...REPEATABLE].join(", ")}`);
     switch (kind?.$case) {
+      case "each":
+        return { kind: { $case: "each", value: this.#defineEach(kind.value, depth) } };
       case "branch": {
         const { conditions, changes, exits } = kind.value;
         for (const condition of conditions) this.#checkCondition(condition);
@@ -243,6 +279,28 @@ class Definer {
         requireThat(false, "changes", "has an item without a known kind");
     }
     return change;
+  }
+
+  #defineEach(each: EachChange, depth: number): EachChange {
+    const { state, total = 1, limit, cursor, type } = each;
+    this.#requireVersion9("each");
+    requireThat(this.#transaction.attempt === undefined, "each", "cannot be combined with attempt");
+    checkStates([state], "each.state");
+    checkType(type);
+    requireThat(total >= 1, "each.total", "must be positive");
+    requireThat(
+      limit >= 1 && limit <= LIMITS.queries,
+      "each.limit",
+      `must be 1 to ${LIMITS.queries}`,
+    );
+    const footprint = this.#footprint;
+    const { items, bytes } = footprint;
+    this.#isInEach = true;
+    const changes = this.#defineChanges(each.changes, depth + 1);
+    this.#isInEach = false;
+    footprint.items = items + limit * Math.max(1, footprint.items - items);
+    footprint.bytes = bytes + limit * (footprint.bytes - bytes) + cursor.length;
+    return { ...each, changes };
   }
 
   #defineSubmit(submit: SubmitChange): SubmitChange {
@@ -371,6 +429,8 @@ class Definer {
     switch (kind?.$case) {
       case "task":
         this.#checkTask(kind.value.task, "condition.task");
+        if (kind.value.started !== undefined) this.#requireVersion9("condition.started");
+        if (kind.value.maxStamp !== undefined) this.#requireVersion9("condition.maxStamp");
         if (kind.value.otherParentThan)
           this.#checkTask(kind.value.otherParentThan, "condition.otherParentThan");
         return;
@@ -388,7 +448,7 @@ class Definer {
 
   /** Returns the task's queue. */
   #checkTask(ref: TaskRef | undefined, field: string): string {
-    checkTaskRef(ref, field);
+    checkTaskRef(ref, field, this.#isInEach);
     this.#footprint.bytes += ref.uniqueKey.length + ref.link.length;
     return this.#queueOf(ref.queue);
   }

@@ -1,28 +1,106 @@
-// Changes or removes all the jobs in a state, or the whole queue.
+// Changes or removes all the jobs in a state, or the whole queue. The mesh does so without sending the jobs here, one
+// page per transaction. It leaves the jobs whose change depends on their envelope, and only those are then read.
+import { VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
+import type { FoundTask, TaskRange } from "../../gen/mesh/v1/query.js";
 import { TaskState, TaskStatus } from "../../gen/mesh/v1/task.js";
-import { deleteTask, exists, hasTaskIn, inState, not, report, when, write } from "./changes.js";
+import type { Change, EachChange, Report } from "../../gen/mesh/v1/transaction.js";
+import {
+  atEnd,
+  deleteTask,
+  edit,
+  exists,
+  FROM_MESH,
+  hasTaskIn,
+  inState,
+  not,
+  publish,
+  report,
+  stopWhen,
+  taskRef,
+  when,
+  write,
+} from "./changes.js";
 import { releaseClaim } from "./deduplication.js";
-import { isFinished, type Job, jobJsonOf, VISIBLE_STATES } from "./job-format.js";
+import { isFinished, type Job, JOB_STATES, jobJsonOf, VISIBLE_STATES } from "./job-format.js";
 import { moveToWait } from "./job-updates.js";
 import { rangeOf } from "./listing.js";
-import type { MeshQueue } from "./mesh-queue.js";
+import { type MeshQueue, prefixQuery } from "./mesh-queue.js";
 import { isOwnVariable } from "./names.js";
 import { OWNER_KEYS } from "./owner.js";
-import { forgetQueue, leaveSharedQueue } from "./queue-settings.js";
+import { forgetQueue, leaveSharedQueue, OBLITERATED_LIMITS } from "./queue-settings.js";
 import { isNextIteration } from "./schedulers.js";
 import { hasCode } from "./session.js";
 import { listUnlisted } from "./unlisted-tasks.js";
 
 const ALL_STATES = [...VISIBLE_STATES, TaskState.PARKED, TaskState.CANCELLED];
+/** The jobs per transaction. Other calls wait while Redis changes them. */
+export const PAGE_SIZE = 500;
+/** The most jobs per state, and the most variables, that `obliterate` removes in one log entry. */
+const SMALL_QUEUE = 100;
+/** What the mesh reports about a job. `unread`: the job has to be read. */
+const TAG = { removed: 0, kept: 1, unread: 2 } as const;
+const CURRENT = taskRef("", {});
+const IS_STAMPED = exists(CURRENT, { maxStamp: Number.MAX_SAFE_INTEGER });
+const DELETE = deleteTask(CURRENT, true);
+/** A job that is added during `obliterate` needs the variables, and its number must not be used again. */
+const IS_EMPTY = not(hasTaskIn(...ALL_STATES));
 
-/** Moves every job in a state to waiting, one page per transaction. As in BullMQ, priorities are ignored. */
+type Range = Partial<Pick<EachChange, "state" | "minRank" | "maxRank" | "beforeMs" | "total">>;
+
+function forEachJob(
+  queue: MeshQueue,
+  range: Range,
+  changes: Change[],
+  cursor: Buffer = Buffer.alloc(0),
+): Change {
+  const page = { limit: PAGE_SIZE, cursor, type: queue.taskType, changes };
+  return {
+    kind: { $case: "each", value: { state: TaskState.UNSPECIFIED, minRank: 0, ...range, ...page } },
+  };
+}
+
+/** Applies changes to each job in a range, and returns their reports. Undefined if the mesh cannot do that yet. */
+async function changeEach(
+  queue: MeshQueue,
+  range: Range,
+  ...changes: Change[]
+): Promise<Report[] | undefined> {
+  if (queue.session.meshVersion < VERSION_9) return undefined;
+  const reports: Report[] = [];
+  let cursor: Buffer | undefined;
+  do {
+    const result = await queue.transact([forEachJob(queue, range, changes, cursor)]);
+    reports.push(...result.reports);
+    ({ cursor } = result);
+  } while (cursor !== undefined);
+  return reports;
+}
+
+function isDone(reports: readonly Report[] | undefined): boolean {
+  return reports?.every(({ tag }) => tag !== TAG.unread) ?? false;
+}
+
+/** Moves every job in a state to waiting. As in BullMQ, priorities are ignored. */
 export async function moveAllToWait(
   queue: MeshQueue,
   state: TaskState,
   beforeMs?: number,
 ): Promise<void> {
   if (state === TaskState.DELAYED) await listUnlisted(queue, [TaskStatus.SCHEDULED]);
+  const event = { event: "waiting", jobId: FROM_MESH.subjectId, prev: JOB_STATES.get(state) ?? "" };
+  const move = [
+    edit(inState(CURRENT, state), { placement: atEnd(false), rank: 0 }),
+    publish(queue.meshName, [event], CURRENT),
+  ];
+  // Only a failure stores the counters of a job's attempts. For the others, the retry has to.
+  if (state === TaskState.DEAD)
+    move.unshift(stopWhen([not(exists(CURRENT, { started: true }))], report(TAG.unread)));
+  if (
+    state !== TaskState.COMPLETED &&
+    isDone(await changeEach(queue, { state, beforeMs }, ...move))
+  )
+    return;
   for await (const page of queue.pages({ state, beforeMs })) {
     const changes = page.map((found) => {
       const job = queue.jobOf(found);
@@ -51,63 +129,134 @@ async function deleteJobs(queue: MeshQueue, jobs: readonly Job[]): Promise<strin
   return (await queue.transact(changes)).reports.map(({ tag }) => jobs[tag]?.id ?? "");
 }
 
-/**
- * Removes the oldest jobs of one of BullMQ's lists, one page per transaction, and returns their IDs.
- * @param untilMs the latest time at which they finished, or else were last started or added
- */
-export async function removeInState(
+/** Reads the jobs of a range, deletes those that are old enough, and returns their IDs. */
+async function readAndRemove(
   queue: MeshQueue,
-  type: string,
-  untilMs = Infinity,
-  limit = Infinity,
+  range: Partial<TaskRange>,
+  untilMs: number,
 ): Promise<string[]> {
-  const range = rangeOf(type);
-  // Every active job is locked.
-  if (range === undefined || range.state === TaskState.RUNNING) return [];
-  if (range.state === TaskState.PENDING) await listUnlisted(queue, [TaskStatus.PENDING]);
-  if (range.state === TaskState.DELAYED) await listUnlisted(queue, [TaskStatus.SCHEDULED]);
-  const hasFinished = range.state === TaskState.COMPLETED || range.state === TaskState.DEAD;
-  const beforeMs =
-    hasFinished && untilMs < Infinity ? queue.session.clock.meshTimeOf(untilMs) + 1 : undefined;
   const isOld = (job: Job): boolean => {
     const { processedOn, timestamp } = jobJsonOf(job);
-    return (
-      isFinished(job) ||
-      ((type === "prioritized" ? undefined : processedOn) ?? timestamp) <= untilMs
-    );
+    return isFinished(job) || ((range.minRank ? undefined : processedOn) ?? timestamp) <= untilMs;
   };
   const ids: string[] = [];
-  for await (const page of queue.pages({
-    ...range,
-    beforeMs,
-    end: limit === Infinity ? -1 : limit - 1,
-  })) {
+  for await (const page of queue.pages(range)) {
     const jobs = page.map(queue.jobOf).filter(isOld);
     const isKept = await Promise.all(jobs.map((job) => isNextIteration(queue, job)));
     const removable = jobs.filter((_, index) => isKept[index] === false);
     ids.push(...(await deleteJobs(queue, removable)));
   }
-  return type === "wait" || type === "waiting" ? ids.reverse() : ids;
+  return ids;
+}
+
+/** Returns false if the range had other jobs too. */
+async function deleteStamped(queue: MeshQueue, range: Range): Promise<boolean> {
+  return isDone(await changeEach(queue, range, stopWhen([IS_STAMPED], DELETE), report(TAG.unread)));
 }
 
 export async function drain(queue: MeshQueue, withDelayed: boolean): Promise<void> {
-  for (const type of ["wait", ...(withDelayed ? ["delayed"] : []), "prioritized"])
-    await removeInState(queue, type);
+  await listUnlisted(
+    queue,
+    withDelayed ? [TaskStatus.SCHEDULED, TaskStatus.PENDING] : [TaskStatus.PENDING],
+  );
+  for (const type of ["wait", ...(withDelayed ? ["delayed"] : []), "prioritized"]) {
+    const range = rangeOf(type) ?? {};
+    if (!(await deleteStamped(queue, range))) await readAndRemove(queue, range, Infinity);
+  }
 }
 
+/** Removes the old jobs among the first `limit` of one of BullMQ's lists, and returns their IDs. */
+async function removeOldest(
+  queue: MeshQueue,
+  type: string,
+  untilMs: number,
+  limit: number,
+): Promise<string[]> {
+  const { state, minRank = 0, maxRank } = rangeOf(type) ?? {};
+  // Every active job is locked.
+  if (state === undefined || state === TaskState.RUNNING) return [];
+  if (state === TaskState.PENDING) await listUnlisted(queue, [TaskStatus.PENDING]);
+  if (state === TaskState.DELAYED) await listUnlisted(queue, [TaskStatus.SCHEDULED]);
+  const hasFinished = state === TaskState.COMPLETED || state === TaskState.DEAD;
+  const beforeMs =
+    hasFinished && untilMs < Infinity ? queue.session.clock.meshTimeOf(untilMs) + 1 : undefined;
+  const range = { state, minRank, maxRank, beforeMs };
+  const maxStamp = Math.min(Math.max(0, Math.floor(untilMs) || 0), Number.MAX_SAFE_INTEGER);
+  const isOld = hasFinished ? [IS_STAMPED] : [exists(CURRENT, { maxStamp })];
+  const isUnstarted = hasFinished || minRank > 0 ? [] : [not(exists(CURRENT, { started: true }))];
+  const reports = await changeEach(
+    queue,
+    { ...range, total: limit < Infinity ? limit : undefined },
+    stopWhen([...isOld, ...isUnstarted], report(TAG.removed, CURRENT), DELETE),
+    stopWhen([IS_STAMPED, ...isUnstarted], report(TAG.kept)),
+    report(TAG.unread, CURRENT),
+  );
+  const left = reports?.filter(({ tag }) => tag !== TAG.removed).length ?? limit;
+  const read = isDone(reports)
+    ? []
+    : await readAndRemove(queue, { ...range, end: left < Infinity ? left - 1 : -1 }, untilMs);
+  // The reports have the order of the list. Jobs that have joined it since then come last.
+  const late = new Set(read);
+  const ids = (reports ?? [])
+    .filter(({ tag, value }) => tag === TAG.removed || late.delete(value))
+    .map(({ value }) => value);
+  ids.push(...late);
+  return maxRank === 0 ? ids.reverse() : ids;
+}
+
+/** @param untilMs the latest time at which the jobs finished, or else were last started or added */
 export async function clean(
   queue: MeshQueue,
   type: string,
   untilMs: number,
   limit: number,
 ): Promise<string[]> {
-  const ids = await removeInState(queue, type, untilMs, limit);
+  const ids = await removeOldest(queue, type, untilMs, limit);
   await queue.transact([queue.publish({ event: "cleaned", count: ids.length })]);
   return ids;
 }
 
+/** The changes that delete the backend's own variables. */
+async function variableDeletions(queue: MeshQueue, limit?: number): Promise<Change[]> {
+  const [variables, workers] = await Promise.all([
+    queue.list(queue.variable(""), limit),
+    queue.workers(),
+  ]);
+  // The queue keeps its owner while a worker could run the jobs of the next one.
+  const kept = workers.length > 0 ? OWNER_KEYS.application[0] : undefined;
+  return variables
+    .filter(({ key }) => isOwnVariable(key) && key !== kept)
+    .map(({ key }) => write(queue.variable(key)));
+}
+
+/** Obliterates a queue in one log entry. Returns false unless it is small and has only jobs that are not active. */
+async function obliterateSmall(queue: MeshQueue): Promise<boolean> {
+  if (queue.session.meshVersion < VERSION_9) return false;
+  const firstOf = async (state: TaskState): Promise<readonly FoundTask[]> => {
+    for await (const page of queue.pages({ state, limit: SMALL_QUEUE })) return page;
+    return [];
+  };
+  const [{ taskCount }, { count }, deletions, ...pages] = await Promise.all([
+    queue.status(),
+    queue.query(prefixQuery(queue.variable(""))),
+    variableDeletions(queue, SMALL_QUEUE),
+    ...ALL_STATES.filter((state) => state !== TaskState.RUNNING).map(firstOf),
+  ]);
+  const jobs = pages.flat().map(queue.jobOf);
+  if (jobs.length !== taskCount || count > SMALL_QUEUE) return false;
+  const removals = jobs.flatMap((job) => [
+    ...releaseClaim(queue, job),
+    deleteTask(queue.taskRef(job.task.id), true),
+  ]);
+  await queue.transact([...removals, when([IS_EMPTY], ...deletions)], {
+    resets: OBLITERATED_LIMITS,
+  });
+  return true;
+}
+
 /** BullMQ has paused the queue. */
 export async function obliterate(queue: MeshQueue, force: boolean): Promise<void> {
+  if (await obliterateSmall(queue)) return;
   await listUnlisted(queue);
   const active = await queue.count({ state: TaskState.RUNNING });
   if (active > 0 && !force) throw new Error("Cannot obliterate queue with active jobs");
@@ -119,19 +268,14 @@ export async function obliterate(queue: MeshQueue, force: boolean): Promise<void
     );
     await Promise.all(cancellations);
   }
-  for (const state of ALL_STATES)
+  for (const state of ALL_STATES) {
+    if (await deleteStamped(queue, { state })) continue;
     for await (const page of queue.pages({ state })) await deleteJobs(queue, page.map(queue.jobOf));
-  // The queue keeps its owner while a worker could run the jobs of the next one.
-  const kept = (await queue.workers()).length > 0 ? OWNER_KEYS.application[0] : undefined;
-  const variables = (await queue.list(queue.variable(""))).filter(
-    ({ key }) => isOwnVariable(key) && key !== kept,
-  );
-  while (variables.length > 0) {
-    // A job that was added meanwhile needs its variables, and its number must not be used again.
-    const changes = variables
-      .splice(0, TRANSACTION_LIMITS.queries)
-      .map(({ key }) => write(queue.variable(key)));
-    await queue.transact(changes, { conditions: [not(hasTaskIn(...ALL_STATES))] });
   }
+  const deletions = await variableDeletions(queue);
+  while (deletions.length > 0)
+    await queue.transact(deletions.splice(0, TRANSACTION_LIMITS.queries), {
+      conditions: [IS_EMPTY],
+    });
   if (!(await leaveSharedQueue(queue))) await forgetQueue(queue);
 }

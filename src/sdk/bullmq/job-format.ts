@@ -109,7 +109,7 @@ export interface JobChanges {
 
 export interface Job extends Pick<
   FoundTask,
-  "state" | "externalId" | "rank" | "revision" | "blockers" | "blocks"
+  "state" | "externalId" | "rank" | "revision" | "blockers" | "blocks" | "rerunAfter"
 > {
   readonly id: string;
   readonly task: Pick<
@@ -258,6 +258,15 @@ export function submissionOf(
   };
 }
 
+/**
+ * The mesh cannot read an envelope. A stamp tells it the job's timestamp, and that removing the job involves neither a
+ * deduplication ID nor a scheduler.
+ */
+export function stampOf({ opts, scheduler, timestamp }: Envelope): number | undefined {
+  const isPlain = !opts.deduplication?.id && scheduler === undefined;
+  return isPlain && Number.isSafeInteger(timestamp) && timestamp >= 0 ? timestamp : undefined;
+}
+
 /** Lists a task that was submitted with a job's type. It runs anyway, so invalid fields must not make this fail. */
 export function listingOf(ref: TaskRef, job: Pick<Job, "id" | "envelope" | "changes">): Change {
   const { externalIdLength, rank: maxRank } = TRANSACTION_LIMITS;
@@ -300,10 +309,22 @@ export function countStalls(job: Job, afterFence = 0): number {
   return stallsOf(job).filter((fence) => fence > afterFence).length;
 }
 
+/** Returns the stored counters as of the job's last retry by `retryJobs`, which stores none. */
+function storedAttemptsOf(job: Job): Attempts {
+  const { envelope, changes, rerunAfter: fence = -1 } = job;
+  const stored = changes.attempts ?? envelope.attempts ?? NO_ATTEMPTS;
+  if (fence < stored.fence) return stored;
+  // The mesh can fail a job without BullMQ, as at its deadline.
+  const uncounted = Number(fence > stored.fence);
+  const stalls = countStalls(job, stored.fence) - countStalls(job, fence);
+  const [made, started] = [stored.made + uncounted, stored.started + stalls + uncounted];
+  return { ...stored, made, started, failedReason: undefined, fence, retriedAfter: fence };
+}
+
 /** Returns the stored counters plus the attempts that the mesh has recorded since. */
 export function attemptsOf(job: Job): Attempts {
-  const { task, state, envelope, changes } = job;
-  let stored = changes.attempts ?? envelope.attempts ?? NO_ATTEMPTS;
+  const { task, state } = job;
+  let stored = storedAttemptsOf(job);
   const isStarted = task.fence > stored.fence && (state === TaskState.RUNNING || isFinished(job));
   // The mesh no longer counts a failure that BullMQ has not retried, so an operator has reset the attempts.
   if (stored.failedReason !== undefined && task.attempts === Number(isStarted)) {

@@ -58,8 +58,8 @@ interface QueueStatus extends Pick<QueueLimits, "concurrency" | "rate"> {
   readonly isMaxed: boolean;
   /** The settings that apply only to the jobs. */
   readonly onlyFor: ControlTypes;
-  /** Whether the queue has any task, of any application. */
-  readonly hasTasks: boolean;
+  /** The number of tasks in the queue, of any application. */
+  readonly taskCount: number;
   /** How long the global rate limit stays reached. */
   readonly limitedForMs: number;
 }
@@ -248,7 +248,10 @@ export class MeshQueue {
       workerTasks,
       isMaxed: concurrency > 0 && running >= concurrency,
       limitedForMs: nextStartMs - nowMs,
-      hasTasks: Object.values(counts ?? {}).some((count) => typeof count === "number" && count > 0),
+      taskCount: Object.values(counts ?? {}).reduce<number>(
+        (sum, count) => sum + (typeof count === "number" ? count : 0),
+        0,
+      ),
     };
   }
 

@@ -37,6 +37,7 @@ import {
   type Draft,
   type Envelope,
   ENVELOPE_VERSION,
+  stampOf,
   submissionOf,
   VISIBLE_STATES,
   writeChanges,
@@ -77,9 +78,10 @@ export function draftOf(queue: MeshQueue, fields: Envelope, data: string): Draft
   const dueAtMs = timestamp + delayMs;
   const rank = session.rankOf(opts.priority);
   const parentage = parent && parentageOf(queue, id, parent);
+  const stamp = stampOf(envelope);
   const submit = (placement: Placement | undefined): Change => {
     const task = { $case: "request", value: request } as const;
-    const value = { task, numbered, externalId: id, rank, placement, parentage };
+    const value = { task, numbered, externalId: id, rank, placement, parentage, stamp };
     return { kind: { $case: "submit", value } };
   };
 

@@ -11,6 +11,7 @@ type Meta = Record<string, string>;
 type Limit = "concurrency" | "rate";
 
 const NO_LIMITS = QueueLimits.decode(new Uint8Array());
+export const OBLITERATED_LIMITS = "concurrency,rate,weight,retention";
 const LOCAL_FIELDS = new Set(["version", "opts.maxLenEvents"]);
 /** The limit that each of BullMQ's fields belongs to. */
 const LIMIT_OF_FIELD = new Map<string, Limit>([
@@ -93,8 +94,8 @@ export async function setPaused(queue: MeshQueue, isPaused: boolean): Promise<vo
  */
 export async function leaveSharedQueue(queue: MeshQueue): Promise<boolean> {
   const { session, meshName: name } = queue;
-  const { hasTasks, onlyFor } = await queue.status();
-  if (!hasTasks) return false;
+  const { taskCount, onlyFor } = await queue.status();
+  if (taskCount === 0) return false;
   const only = (["concurrency", "rate"] as const).filter((limit) => onlyFor[limit]).join();
   if (only !== "") await session.change("limitQueue", { name, limits: NO_LIMITS, only });
   if (onlyFor.paused) await session.change("resumeQueue", { name });
@@ -106,7 +107,7 @@ export async function forgetQueue({ session, meshName: name }: MeshQueue): Promi
   await session.change("limitQueue", {
     name,
     limits: NO_LIMITS,
-    only: "concurrency,rate,weight,retention",
+    only: OBLITERATED_LIMITS,
   });
   await session.change("resumeQueue", { name, forget: true });
 }

@@ -288,12 +288,17 @@ function encryptChanges(changes: readonly Change[], queue: string, keyring: Keyr
     };
   };
 
+  const withEncryptedChanges = <T extends { readonly changes: Change[] }>(value: T): T => ({
+    ...value,
+    changes: encryptChanges(value.changes, queue, keyring),
+  });
+
   const encryptKind = (kind: Change["kind"]): Change["kind"] => {
     switch (kind?.$case) {
-      case "branch": {
-        const nested = kind.value.changes.map((change) => ({ kind: encryptKind(change.kind) }));
-        return { $case: "branch", value: { ...kind.value, changes: nested } };
-      }
+      case "branch":
+        return { $case: "branch", value: withEncryptedChanges(kind.value) };
+      case "each":
+        return { $case: "each", value: withEncryptedChanges(kind.value) };
       case "submit":
         return { $case: "submit", value: encryptSubmit(kind.value) };
       case "edit": {

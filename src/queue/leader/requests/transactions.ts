@@ -38,6 +38,7 @@ import { type KeyProberParts, probeKeys } from "./key-prober.js";
 import type { Reserve } from "./reserve.js";
 import type { KnownTypes } from "./known-types.js";
 import type { RedisProgress } from "../redis-pipeline/redis-progress.js";
+import { queueResetOf } from "../scheduler/queue-resets.js";
 import type { SpeculativeState } from "../scheduler/speculative-state.js";
 import { holdMsOf, type TransactionCall } from "../scheduler/transaction-queue.js";
 import type { VariableQuota } from "./variable-quota.js";
@@ -56,7 +57,7 @@ const REJECTED: LoggedTransaction = { queue: "", conditions: [], ending: undefin
 export interface TransactionsParts
   extends KeyProberParts, Pick<AdditionTurnsParts, "monotonicMs" | "slackMs"> {
   readonly version: () => number;
-  readonly admission: Pick<Admission, "admitWrite">;
+  readonly admission: Pick<Admission, "admitWrite" | "admitOperation">;
   readonly flowControl: Pick<FlowController, "enqueue">;
   readonly proposer: Pick<EntryProposer, "transact">;
   readonly progress: Pick<RedisProgress, "state">;
@@ -117,9 +118,20 @@ export class Transactions {
       request.transactions.every(
         ({ attempt, mayWait }) => attempt !== undefined || mayWait === true,
       );
+    const command = { session: sessionId, sequence, settledThrough, callIds, transactions };
+    const resets = request.transactions.flatMap(({ resets: only }, position) =>
+      only === undefined || transactions[position] === REJECTED
+        ? []
+        : queueResetOf(command, position, only),
+    );
+    if (resets.length > 0) {
+      requireThat(sessionId !== "", "session", "is required for a transaction with resets");
+      this.#parts.admission.admitOperation();
+    }
     const call: TransactionCall = {
-      command: { session: sessionId, sequence, settledThrough, callIds, transactions },
+      command,
       footprint,
+      resets,
       // A call that is held in the window would delay the calls behind it.
       holdMs: isProgress ? holdMsOf(request.transactions) : 0,
     };
@@ -255,9 +267,10 @@ export class Transactions {
     { transactions, within }: TransactRequest,
     footprint: Footprint,
   ): (LoggedTransaction | QueueError)[] {
-    const { now, defaults, quota, reserve } = this.#parts;
+    const { now, version, defaults, quota, reserve } = this.#parts;
     const context: TransactionContext = {
       nowMs: now(),
+      version: version(),
       defaults,
       within: within?.queues,
       completeTask: this.#completeTask,

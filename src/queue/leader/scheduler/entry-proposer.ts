@@ -22,6 +22,7 @@ import { EMPTY_KEYRING, type Keyring } from "../../../security/encryption/keyrin
 import type { Placements } from "../../why/placements.js";
 import type { Affinity } from "./affinity.js";
 import type { CoalescingTrigger } from "./coalescing-trigger.js";
+import { commandsOfResets } from "./queue-resets.js";
 import type { SpeculativeState } from "./speculative-state.js";
 import { matchTasks } from "./matching.js";
 import {
@@ -281,6 +282,13 @@ export class EntryProposer {
     this.#parts.parentHolds?.recordProposed(commands, index);
     commands.push(...this.#promote(index, atMs), ...this.#assign(index, atMs));
     addTransactions(true);
+    // After the assignments, so that a queue that resumes cannot start a task that its transaction deletes.
+    if (entry.resets.length > 0)
+      commands.push(
+        ...commandsOf(
+          speculativeState.recordEntry(commandsOfResets(entry.resets, atMs), index, atMs),
+        ),
+      );
     if (commands.length === 0) return undefined;
     // An earlier leader would run the tasks behind a dead one.
     const orderedQueues =

@@ -46,7 +46,7 @@ export interface Outgoing {
   readonly waiting: readonly Resolvers[];
 }
 
-const NO_COMMANDS: Outgoing = {
+export const NO_COMMANDS: Outgoing = {
   submits: [],
   steps: [],
   finishes: [],

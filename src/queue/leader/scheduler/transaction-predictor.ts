@@ -296,6 +296,7 @@ function mayMakePending({ ending, changes }: LoggedTransaction): boolean {
 }
 
 function contains({ kind }: Change, ...names: NonNullable<Change["kind"]>["$case"][]): boolean {
-  if (kind?.$case === "branch") return kind.value.changes.some((one) => contains(one, ...names));
+  if (kind?.$case === "branch" || kind?.$case === "each")
+    return kind.value.changes.some((one) => contains(one, ...names));
   return kind !== undefined && names.includes(kind.$case);
 }

@@ -16,6 +16,7 @@ import type { Affinity } from "./affinity.js";
 import type { CoalescingTrigger } from "./coalescing-trigger.js";
 import type { KeyedAddition } from "./keyed-additions.js";
 import { enqueueAndWait, type Resolvers, type Waiter } from "./outgoing-commands.js";
+import type { QueueReset } from "./queue-resets.js";
 import type { SpeculativeState } from "./speculative-state.js";
 import type { TransactionPredictor } from "./transaction-predictor.js";
 
@@ -32,6 +33,7 @@ export interface TransactionCall {
   readonly holdMs: number;
   /** By the position of their transactions, if Redis was probed. */
   keyedAdditions?: readonly (KeyedAddition | undefined)[];
+  readonly resets?: readonly QueueReset[];
   /** Whether other calls may have passed it. They then must not crowd it out of an entry. */
   wasBlocked?: boolean;
   /** Its position among the Transact commands of its entry, once it is in one. */
@@ -71,6 +73,7 @@ export function holdMsOf(transactions: readonly Transaction[]): number {
 /** The transactions of the entry that is being built. */
 export class EntryTransactions {
   readonly waiting: Resolvers[] = [];
+  readonly resets: QueueReset[] = [];
   bytes = 0;
   items = 0;
 
@@ -128,6 +131,7 @@ export class TransactionQueue {
       entry.submissions += submissions;
       entry.items += items;
       entry.bytes += bytes;
+      entry.resets.push(...(call.resets ?? []));
       call.position = entry.waiting.push(waiting) - 1;
       this.#close(closedQueues, entry.index);
       for (const transaction of call.command.transactions)

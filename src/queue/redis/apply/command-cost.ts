@@ -100,6 +100,8 @@ export function costOf(batch: CommandBatch | undefined): { tasks: number; textLe
       case "transact":
         for (const { changes, ending } of kind.value.transactions) {
           count += Math.max(1, changes.length / 3);
+          for (const change of changes)
+            if (change.kind?.$case === "each") count += change.kind.value.limit;
           if (ending?.$case === "finish") textLength += resultLength(ending.value);
           for (const { task } of submissionsOf(changes)) textLength += task?.value.data.length ?? 0;
         }

@@ -1,6 +1,8 @@
 // Encodes the conditions and changes of transactions as transaction-commands.lua reads them. Absent values are false.
+import { TRANSACTION_LIMITS as LIMITS } from "../../../contract/input/transaction-limits.js";
 import type { Finish, LoggedTransaction, TransactCommand } from "../../../gen/mesh/v1/command.js";
-import type { TaskDefinition, TaskState } from "../../../gen/mesh/v1/task.js";
+import type { TaskRange } from "../../../gen/mesh/v1/query.js";
+import { type TaskDefinition, TaskState } from "../../../gen/mesh/v1/task.js";
 import type {
   Change,
   Condition,
@@ -23,6 +25,7 @@ import {
   CANCEL_CHANGE,
   CHANGE_KIND,
   DELETE_CHANGE,
+  EACH_CHANGE,
   EDIT_CHANGE,
   INCREMENT_CHANGE,
   PARENT_REF,
@@ -44,6 +47,14 @@ import {
   VARIABLE_TEST,
 } from "../records/layouts.js";
 
+/** Sorts after every digit and every character of a task ID. */
+export const LAST = "~";
+/** Sorts after every digit, and before the name of a list. */
+const END_OF_LIST = ":";
+const MAX_TIME_MS = 99_999_999_999_999;
+
+type Range = Pick<TaskRange, "state" | "minRank" | "maxRank" | "beforeMs" | "list">;
+
 /** The parts that transactions share with other commands. */
 export interface SharedEncoders {
   /** Writes the values of a new task, with the next sequence of the entry. */
@@ -57,6 +68,18 @@ export interface SharedEncoders {
 /** Task states as the scripts match them: one digit each. */
 export function stateDigits(states: readonly TaskState[]): string {
   return states.join("");
+}
+
+/** The first sort key of a range and the first one after it. See listing.lua. */
+export function boundsOf({ state, minRank, maxRank, beforeMs, list }: Range): [string, string] {
+  const start = stateDigits([state]) + (list ? `:${list}:` : "");
+  const rankKey = (rank: number): string =>
+    `${start}1${String(Math.min(rank, LIMITS.rank)).padStart(7, "0")}`;
+  if (state === TaskState.PENDING && (minRank > 0 || maxRank !== undefined))
+    return [rankKey(minRank), rankKey(maxRank ?? LIMITS.rank) + LAST];
+  if (state === TaskState.PENDING || beforeMs === undefined)
+    return [start, start + (list === undefined ? LAST : END_OF_LIST)];
+  return [start, start + String(Math.min(Math.max(0, beforeMs), MAX_TIME_MS)).padStart(14, "0")];
 }
 
 /** See task-refs.lua. */
@@ -128,7 +151,8 @@ export class TransactionEncoder {
           w.array(TASK_TEST.LENGTH).number(TEST_KIND.TASK).boolean(negated);
           this.#task(kind.value.task);
           w.optional(kind.value.revision).boolean(kind.value.blocked);
-          this.#task(kind.value.otherParentThan);
+          this.#task(kind.value.otherParentThan).boolean(kind.value.started === true);
+          w.optional(kind.value.maxStamp);
           break;
         case "variable":
           w.array(VARIABLE_TEST.LENGTH).number(TEST_KIND.VARIABLE).boolean(negated);
@@ -159,6 +183,17 @@ export class TransactionEncoder {
           this.#changes(kind.value.changes);
           w.boolean(kind.value.exits);
           break;
+        case "each": {
+          const { total = 0, limit, cursor, type } = kind.value;
+          const [from, to] = boundsOf({ ...kind.value, list: "" });
+          w.array(EACH_CHANGE.LENGTH).number(CHANGE_KIND.EACH).text(from).text(to);
+          w.number(total - 1)
+            .number(limit)
+            .string(cursor)
+            .text(type);
+          this.#changes(kind.value.changes);
+          break;
+        }
         case "submit":
           this.#submit(kind.value);
           break;
@@ -209,7 +244,8 @@ export class TransactionEncoder {
     }
   }
 
-  #submit({ task, numbered, externalId, rank, placement, parentage, list }: SubmitChange): void {
+  #submit(submit: SubmitChange): void {
+    const { task, numbered, externalId, rank, placement, parentage, list, stamp } = submit;
     if (task?.$case !== "definition") throw new Error("cannot encode a task without a definition");
     this.#w.array(SUBMIT_CHANGE.LENGTH).number(CHANGE_KIND.SUBMIT).array(SUBMIT_ITEM.LENGTH);
     this.#shared.submitItem(task.value, numbered ? undefined : externalId);
@@ -217,7 +253,7 @@ export class TransactionEncoder {
     this.#w.optional(externalId).number(rank);
     this.#placement(placement);
     this.#parentage(parentage);
-    this.#w.optional(list);
+    this.#w.optional(list).optional(stamp);
   }
 
   #edit(edit: EditChange): void {

@@ -125,7 +125,9 @@ export const PARENT_REF = record("REF RESULT_KEY ERROR_KEY POLICY");
 
 export const TEST_KIND = { TASK: 1, VARIABLE: 2, ANY_TASK: 3 } as const;
 export const TEST = record("KIND IS_NEGATED");
-export const TASK_TEST = record("KIND IS_NEGATED REF REVISION IS_BLOCKED OTHER_THAN");
+export const TASK_TEST = record(
+  "KIND IS_NEGATED REF REVISION IS_BLOCKED OTHER_THAN HAS_STARTED MAX_STAMP",
+);
 export const VARIABLE_TEST = record("KIND IS_NEGATED REF REVISION AT_LEAST IS_PERMANENT LINKS_TO");
 export const ANY_TASK_TEST = record("KIND IS_NEGATED STATES");
 
@@ -145,11 +147,12 @@ export const CHANGE_KIND = {
   INCREMENT: 8,
   PUBLISH: 9,
   REPORT: 10,
+  EACH: 11,
 } as const;
 export const CHANGE = record("KIND FIRST_ARGUMENT");
 export const BRANCH_CHANGE = record("KIND CONDITIONS CHANGES EXITS");
 export const SUBMIT_CHANGE = record(
-  "KIND ITEM KEYS_UNTIL_MS IS_NUMBERED EXTERNAL_ID RANK PLACEMENT PARENT LIST",
+  "KIND ITEM KEYS_UNTIL_MS IS_NUMBERED EXTERNAL_ID RANK PLACEMENT PARENT LIST STAMP",
 );
 export const EDIT_CHANGE = record(
   "KIND REF SOURCE HAS_DATA DATA_POSITION PRIORITY EXTERNAL_ID RANK PLACEMENT PARENT DETACHES",
@@ -161,6 +164,7 @@ export const SET_CHANGE = record("KIND REF TEXT VARIABLE_KIND LINK UNTIL_MS KEEP
 export const INCREMENT_CHANGE = record("KIND KEY AMOUNT UNTIL_MS");
 export const PUBLISH_CHANGE = record("KIND TARGET TEXT SUBJECT WITH_RESULT WITH_NUMBER");
 export const REPORT_CHANGE = record("KIND TAG TASK_REF VARIABLE_REF");
+export const EACH_CHANGE = record("KIND FROM TO STOP LIMIT CURSOR TASK_TYPE CHANGES");
 
 export const QUERY_REQUEST = record("QUEUE NOW_MS MAX_BYTES VARIABLE_PREFIX QUERIES");
 export const QUERY_KIND = { TASK: 1, RANGE: 2, VARIABLE: 3, UNLISTED: 4 } as const;
@@ -275,7 +279,8 @@ export const LISTING = record(
   "BLOCKERS", // number of children that block it
   "PARK PARENTAGE", // 0 for none
   "KEY_PREFIX", // what precedes the external ID in its unique key; absent or false unless listed-keys.lua has the key
-  "LIST", // absent for the default list
+  "LIST", // absent or false for the default list
+  "STAMP RERUN_AFTER", // absent or false for none
 );
 export const PARK = record("HELD DELAY FRONT NOTICE");
 export const PARENTAGE = record(
@@ -354,7 +359,7 @@ export const VERDICT = {
 export const TRANSACTION_RESULT = record(
   "VERDICT",
   "VALUE", // its number if it was applied, what its conditions found, or the key that is not a counter
-  "REPORTS",
+  "REPORTS CURSOR",
 );
 /** VALUE is false if it was omitted. The last three describe a variable. */
 export const REPORT = record("TAG REVISION STATE VALUE TTL_MS KEY KIND TASK");

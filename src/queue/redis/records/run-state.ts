@@ -99,6 +99,8 @@ export interface Listing {
   readonly blockers: number;
   /** Whether it blocks its parent. */
   readonly blocks: boolean;
+  /** See `FoundTask.rerunAfter`. */
+  readonly rerunAfter?: number | undefined;
 }
 
 /**
@@ -179,6 +181,7 @@ export function keyReleaseOf({ options }: RunState): KeyRelease | undefined {
 export function listingOf(stored: Packed): Listing {
   const fields = asArray(stored);
   const parentage = fields[LISTING.PARENTAGE];
+  const rerunAfter = fields[LISTING.RERUN_AFTER];
   return {
     externalId: asText(fields[LISTING.EXTERNAL_ID]),
     rank: asNumber(fields[LISTING.RANK]),
@@ -186,6 +189,7 @@ export function listingOf(stored: Packed): Listing {
     place: asText(fields[LISTING.PLACE]),
     blockers: asNumber(fields[LISTING.BLOCKERS]),
     blocks: parentage !== 0 && asArray(parentage)[PARENTAGE.IS_BLOCKING] === true,
+    rerunAfter: rerunAfter === undefined ? undefined : asNumber(rerunAfter),
   };
 }
 

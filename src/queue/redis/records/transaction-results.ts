@@ -5,7 +5,7 @@ import type { Report, TransactionResult } from "../../../gen/mesh/v1/transaction
 import type { Keyring } from "../../../security/encryption/keyring.js";
 import { parseVariableKey } from "../keys.js";
 import { variableText } from "../variable-reader.js";
-import { asArray, asNumber, asText, type Packed, readPacked } from "./message-pack.js";
+import { asArray, asBytes, asNumber, asText, type Packed, readPacked } from "./message-pack.js";
 import { REPORT, TRANSACTION_RESULT, VERDICT } from "./layouts.js";
 
 export function rejectedResult(rejected: Problem | undefined): TransactionResult {
@@ -25,7 +25,11 @@ export function decodeResults(
     const value = fields[TRANSACTION_RESULT.VALUE];
     if (verdict === VERDICT.APPLIED) {
       const [number, reports] = [asNumber(value), reportsOf(fields[TRANSACTION_RESULT.REPORTS])];
-      return { applied: true, number, reports, found: [], rejected: undefined };
+      const result = { applied: true, number, reports, found: [], rejected: undefined };
+      const cursor = fields[TRANSACTION_RESULT.CURSOR];
+      return cursor === undefined || asText(cursor) === ""
+        ? result
+        : { ...result, cursor: asBytes(cursor) };
     }
     if (verdict === VERDICT.REJECTED) {
       const message = "an earlier try of this transaction was rejected: send it in a new call";

@@ -5,7 +5,8 @@
 --          Variables are {stored key, stored value, …}.
 --- @uses keys.lua: KEY
 --- @uses ledger.lua: ledger
---- @uses listing.lua: TASK_ID_LENGTH, listings
+--- @uses listed-slices.lua: slice_of
+--- @uses listing.lua: listings
 --- @uses task-refs.lua: refs
 --- @uses variable-pages.lua: bytes_left, count_with, keys_with, read_variables
 
@@ -45,7 +46,6 @@ run[QUERY_KIND.TASK] = function(ref, with_log)
   return { id and 1 or 0, "", list, {} }
 end
 
--- A cursor is the last member that was returned, and the number of members that the slice still had.
 --- @unpacks RANGE_QUERY
 run[QUERY_KIND.RANGE] = function(blocked_ref, from, to, is_reversed, start, stop, limit, cursor)
   local prefix = queue .. "\0"
@@ -54,29 +54,13 @@ run[QUERY_KIND.RANGE] = function(blocked_ref, from, to, is_reversed, start, stop
     if not parent then return { 0, "", {}, {} } end
     prefix = listings.blockers_prefix(parent[SEQUENCE])
   end
-  local first = listings.count_before(KEY.LISTED, prefix .. from)
-  local count = math.max(0, listings.count_before(KEY.LISTED, prefix .. to) - first)
-  local remaining, last_member = string.match(cursor, "^(%d+) (.*)$")
-  if remaining then
-    local position = listings.count_before(KEY.LISTED, prefix .. last_member .. (is_reversed and "" or "\0")) - first
-    start = math.max(0, is_reversed and count - position or position)
-    stop = start + remaining - 1
-  else
-    start, stop = start < 0 and math.max(0, count + start) or start, stop < 0 and count + stop or stop
+  local count, ids, cursor_after = slice_of(prefix, from, to, is_reversed, start, stop, limit, cursor)
+  local list = {}
+  for _, id in ipairs(ids) do
+    add_task(list, id)
+    if bytes_left <= 0 then break end
   end
-  stop = math.min(stop, count - 1)
-  local size, list = math.min(limit, stop - start + 1), {}
-  if size <= 0 then return { count, "", list, {} } end
-  local lowest = first + (is_reversed and count - start - size or start)
-  local members = redis.call("ZRANGE", KEY.LISTED, lowest, lowest + size - 1)
-  for n = 1, size do
-    local member = members[is_reversed and size + 1 - n or n]
-    add_task(list, string.sub(member, -TASK_ID_LENGTH))
-    if start + n <= stop and (n == size or bytes_left <= 0) then
-      return { count, string.format("%d ", stop - start - n + 1) .. string.sub(member, #prefix + 1), list, {} }
-    end
-  end
-  return { count, "", list, {} }
+  return { count, cursor_after(#list), list, {} }
 end
 
 --- @unpacks VARIABLE_QUERY

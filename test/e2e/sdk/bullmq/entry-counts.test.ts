@@ -7,11 +7,14 @@ import { setDefaultBackendFactory } from "bullmq";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { MeshCalls } from "../../../../src/rpc/calls/mesh-calls.js";
 import { newOperation } from "../../../../src/rpc/transport/operation-id.js";
+import type { QueryResult } from "../../../../src/gen/mesh/v1/query.js";
+import { PAGE_SIZE } from "../../../../src/sdk/bullmq/bulk-changes.js";
 import { taskmeshBackend } from "../../../../src/sdk/bullmq/index.js";
 import { Session } from "../../../../src/sdk/bullmq/session.js";
 import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
+import { transaction } from "../../../support/transactions.js";
 import { waitFor } from "../../../support/wait-for.js";
-import { Application, type TestWorker } from "./application.js";
+import { Application, HOUR_MS, type TestWorker, waitForCounts } from "./application.js";
 
 const JOBS = 150;
 const REPETITIONS = 20;
@@ -35,7 +38,7 @@ async function openAtFollower(name: string): Promise<Application> {
   return app;
 }
 
-async function entriesPerJob(work: () => Promise<void>, jobs = JOBS): Promise<number> {
+async function entriesPerJob(work: () => Promise<unknown>, jobs = JOBS): Promise<number> {
   const before = await mesh.http.cluster();
   await work();
   return ((await mesh.http.cluster()).commitIndex - before.commitIndex) / jobs;
@@ -180,6 +183,84 @@ test("a notice is published once, and not with the pause of a queue that runs a 
 
   expect(responses.map(({ published }) => published)).toEqual([true, true, false]);
   await expect.poll(() => seen).toEqual(["resumed", "active", "paused"]);
+});
+
+test("obliterating a small queue takes one entry after BullMQ's pause", async () => {
+  const app = await openAtFollower("small");
+  const queues = Array.from({ length: REPETITIONS }, (_, index) => app.queue({}, `small-${index}`));
+  for (const queue of queues) {
+    await queue.setGlobalConcurrency(2);
+    await queue.add("job", {}, { deduplication: { id: "key" } });
+  }
+
+  const cost = await costOf((index) => queues[index].obliterate());
+
+  const reads = { queryQueue: 1, getQueue: 1, listWorkers: 1 };
+  expect(cost).toEqual({ pauseQueue: 1, ...reads, transact: 1, entries: 2 });
+  const [queue] = queues;
+  expect([await queue.isPaused(), await queue.getGlobalConcurrency()]).toEqual([false, null]);
+  expect(await queue.add("job", {}, { deduplication: { id: "key" } })).toMatchObject({ id: "1" });
+  expect(await queue.getWaitingCount()).toBe(1);
+});
+
+test("a resent transaction does not reset its queue again", async () => {
+  const queue = (await openAtFollower("resent")).queue();
+  const session = new Session({ nodes: [mesh.addressOf("n1")] });
+  onTestFinished(session.acquire());
+  const transactions = [transaction("resent", [], { resets: "rate" })];
+  const request = { transactions, session: randomUUID(), sequence: 1, settledThrough: 0 };
+  const isPausedAfterCall = async (): Promise<boolean> => {
+    await queue.pause();
+    await session.call("transact", request);
+    return queue.isPaused();
+  };
+
+  expect([await isPausedAfterCall(), await isPausedAfterCall()]).toEqual([false, true]);
+});
+
+test("a bulk call takes one entry per page, and reads no job", async () => {
+  const app = await openAtFollower("bulk");
+  const queue = app.queue();
+  const jobs = 2 * PAGE_SIZE + 1;
+  const fill = (delay = 0) =>
+    queue.addBulk(Array.from({ length: jobs }, () => ({ name: "job", data: {}, opts: { delay } })));
+  const failAll = async (): Promise<void> => {
+    const worker = app.worker(() => Promise.reject(new Error("failed")), { concurrency: 200 });
+    await waitForCounts(queue, { failed: jobs });
+    await worker.close();
+  };
+  const queries = vi.spyOn(Session.prototype, "query");
+  const transactions = vi.spyOn(Session.prototype, "transact");
+  onTestFinished(() => void vi.restoreAllMocks());
+  const transactionsOf = async (call: () => Promise<unknown>): Promise<number> => {
+    vi.clearAllMocks();
+    const entries = await entriesPerJob(call, 1);
+    const results = await Promise.all(
+      queries.mock.results.map(({ value }) => value as Promise<QueryResult[]>),
+    );
+    expect(results.flat().flatMap(({ tasks }) => tasks).length).toBeLessThanOrEqual(100);
+    expect(entries).toBeLessThanOrEqual(transactions.mock.calls.length + 5);
+    return transactions.mock.calls.length;
+  };
+
+  await fill(HOUR_MS);
+  const promoteJobs = await transactionsOf(() => queue.promoteJobs());
+  await failAll();
+  const retryJobs = await transactionsOf(() => queue.retryJobs());
+  const drain = await transactionsOf(() => queue.drain());
+  await fill();
+  const clean = await transactionsOf(() => queue.clean(0, 0, "wait"));
+  await fill();
+  const obliterate = await transactionsOf(() => queue.obliterate());
+
+  // Besides the pages: the prioritized jobs, the event, and the seven other states and the variables.
+  expect({ promoteJobs, retryJobs, drain, clean, obliterate }).toEqual({
+    promoteJobs: 3,
+    retryJobs: 3,
+    drain: 4,
+    clean: 4,
+    obliterate: 11,
+  });
 });
 
 test("only BullMQ serializes and parses a job's data, and only its worker decodes it", async () => {

@@ -11,7 +11,11 @@ import type {
 } from "../../../../src/gen/mesh/v1/transaction.js";
 import { QueryReader } from "../../../../src/queue/redis/query-reader.js";
 import { decodeResults } from "../../../../src/queue/redis/records/transaction-results.js";
-import { defineTransaction, Footprint } from "../../../../src/queue/task/define-transaction.js";
+import {
+  defineTransaction,
+  Footprint,
+  type TransactionContext,
+} from "../../../../src/queue/task/define-transaction.js";
 import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
 import { problemFrom } from "../../../../src/rpc/transport/status.js";
 import { EMPTY_KEYRING } from "../../../../src/security/encryption/keyring.js";
@@ -26,19 +30,23 @@ const DEFAULTS = {
   maxDataBytes: 1_048_576,
 };
 
+export function contextAt(nowMs: number): TransactionContext {
+  return {
+    nowMs,
+    version: SUPPORTED_VERSION,
+    defaults: DEFAULTS,
+    within: undefined,
+    completeTask: (task) => task,
+  };
+}
+
 /** @throws QueueError if a transaction is invalid */
 export function transact(
   list: readonly Transaction[],
   fields: Partial<TransactCommand> = {},
   nowMs = AT_MS,
 ): CommandKind {
-  const context = {
-    nowMs,
-    version: SUPPORTED_VERSION,
-    defaults: DEFAULTS,
-    within: undefined,
-    completeTask: <T>(t: T) => t,
-  };
+  const context = contextAt(nowMs);
   const transactions = list.map((one) => defineTransaction(one, context, new Footprint()));
   for (const { ending: end } of transactions) {
     if (end?.$case !== "finish") continue;

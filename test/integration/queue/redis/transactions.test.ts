@@ -3,10 +3,15 @@ import { describe, expect, it } from "vitest";
 import type { TaskRange } from "../../../../src/gen/mesh/v1/query.js";
 import { KeyScope, TaskState, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
 import type { WatchTasksResponse } from "../../../../src/gen/mesh/v1/task_service.js";
-import { OnChildFailure, type Transaction } from "../../../../src/gen/mesh/v1/transaction.js";
+import {
+  OnChildFailure,
+  type Transaction,
+  type TransactionResult,
+} from "../../../../src/gen/mesh/v1/transaction.js";
 import { RedisApplier } from "../../../../src/queue/redis/apply/applier.js";
 import { EventReader, EventsGone } from "../../../../src/queue/redis/event-reader.js";
 import { VariableQuota } from "../../../../src/queue/leader/requests/variable-quota.js";
+import { defineTransaction, Footprint } from "../../../../src/queue/task/define-transaction.js";
 import {
   changes as change,
   childOf,
@@ -21,7 +26,7 @@ import {
 } from "../../../support/transactions.js";
 import { AT_MS, definition, promote, submit } from "../../../support/queue/redis/applied-log.js";
 import { withFreshRedis } from "./fresh-redis.js";
-import { QUEUE, transact, TransactionLog } from "./transaction-log.js";
+import { contextAt, QUEUE, transact, TransactionLog } from "./transaction-log.js";
 
 const { PENDING, DELAYED, COMPLETED, DEAD, CANCELLED, PARKED, WAITING_FOR_CHILDREN } = TaskState;
 const MEBIBYTE = 1_048_576;
@@ -505,6 +510,69 @@ describe("limits", () => {
   });
 });
 
+describe("a change for each task", () => {
+  const [DELETE, REPORT] = [change.delete({}), change.reportTask({})];
+  const reportedBy = ({ reports }: TransactionResult) => reports.map(({ value }) => Number(value));
+
+  it("pages in order, and skips other types and the tasks that arrive later", async () => {
+    await mesh.run(range(5).map((n) => change.list(n, {}, n === 1 ? { type: "other" } : {})));
+    const pages: number[][] = [];
+    for (let cursor: Buffer | undefined = Buffer.alloc(0); cursor !== undefined;) {
+      const page = change.each({ state: PENDING, limit: 2, cursor }, [REPORT, DELETE]);
+      const result = await mesh.run([page, change.list(10 + pages.length)]);
+      pages.push(reportedBy(result));
+      ({ cursor } = result);
+    }
+
+    expect(pages).toEqual([[0], [2, 3], [4]]);
+    expect(await mesh.listed(PENDING)).toEqual([1, 10, 11, 12]);
+  });
+
+  it("sees the earlier changes of its transaction, and stops at its total", async () => {
+    const submissions = [2, 1, 0, 1].map((rank, n) => change.list(n, { rank }));
+    const each = change.each({ state: PENDING, minRank: 1, total: 2 }, [REPORT]);
+
+    expect(reportedBy(await mesh.run([...submissions, each]))).toEqual([1, 3]);
+  });
+
+  it("can test stamps, which an entry of version 8 does not store", async () => {
+    mesh.store.log.version = 8;
+    await mesh.run([change.list(0, { stamp: 1 })]);
+    mesh.store.log.version = 9;
+    await mesh.run([undefined, 0, 5, 6].map((stamp, n) => change.list(n + 1, { stamp })));
+    const ifOld = change.branch([is.task({}, { maxStamp: 5 })], [REPORT]);
+
+    expect(reportedBy(await mesh.run([change.each({ state: PENDING }, [ifOld])]))).toEqual([2, 3]);
+  });
+
+  it("records the attempt after which it runs a task again", async () => {
+    await mesh.run([
+      change.list(1),
+      change.list(2, { placement: placements.finished(AT_MS, "dead", "") }),
+    ]);
+    await mesh.finish(1, outcomes.dead("boom"));
+    const rerun = change.edit({}, { placement: placements.back });
+    await mesh.run([
+      change.each({ state: DEAD }, [change.branch([is.task({}, { started: true })], [rerun])]),
+    ]);
+
+    const found = await mesh.task(1);
+    expect(found).toMatchObject({ state: PENDING, rerunAfter: found?.task?.fence });
+    expect(await mesh.task(2)).toMatchObject({ state: DEAD, rerunAfter: undefined });
+  });
+
+  it("counts its changes once for each task, and needs version 9", () => {
+    const each = change.each({ state: PENDING, limit: 50 }, [change.publish("1234"), DELETE]);
+    const footprint = new Footprint();
+    const define = (version: number) =>
+      defineTransaction(transaction(QUEUE, [each]), { ...contextAt(AT_MS), version }, footprint);
+
+    define(9);
+    expect(footprint).toMatchObject({ items: 101, bytes: 200, closedQueues: new Set([QUEUE]) });
+    expect(() => define(8)).toThrow(expect.objectContaining({ code: "not_upgraded" }));
+  });
+});
+
 describe("an invalid transaction", () => {
   const attempt = ending(idOf(1), 1);
   const nested = range(9).reduce((inner) => change.branch([], [inner]), change.set("k"));
@@ -537,6 +605,14 @@ describe("an invalid transaction", () => {
     ["data", change.submit({ data: "{" })],
     ["priority", change.edit(idOf(1), { priority: 10 })],
     ["edit.task", change.edit({ link: "k" }, { data: "1" })],
+    ["each", { ...attempt, changes: [change.each({ state: DEAD }, [])] }],
+    ["each.state", change.each({}, [])],
+    ["each.limit", change.each({ state: DEAD, limit: 1_001 }, [])],
+    ["each.total", change.each({ state: DEAD, total: 0 }, [])],
+    ["each.changes", change.each({ state: DEAD }, [change.branch([], [change.set("k", "v")])])],
+    ["each.changes", change.each({ state: DEAD }, [change.each({ state: DEAD }, [])])],
+    ["resets", { resets: "rate", conditions: [is.variable("k")] }],
+    ["resets", { resets: "speed" }],
     ["trim.state", change.trim({ state: PENDING })],
     ["trim.limit", change.trim({ state: DEAD, limit: 0 })],
     ["set.text", change.set("k", "\u0001")],

@@ -16,7 +16,7 @@ export interface Place {
 
 const ENDS = ["sorted", "front", "back"];
 
-function precedes({ rank, place }: Task, other: Task): boolean {
+export function precedes({ rank, place }: Task, other: Task): boolean {
   if (rank !== other.rank) return rank < other.rank;
   const { end, sortKey = "", tick } = other.place;
   if (place.end !== end) return ENDS.indexOf(place.end) < ENDS.indexOf(end);

@@ -58,6 +58,7 @@ export class Task {
   // The rest applies to listed tasks.
   externalId: string | undefined;
   rank = 0;
+  stamp: number | undefined;
   /** It lasts while the task is pending or running. */
   place: Place = { end: "back", index: 0, tick: 0 };
   park: Park | undefined;

@@ -3,6 +3,7 @@ import { TaskState } from "../../../../src/gen/mesh/v1/task.js";
 import {
   type Change,
   type Condition,
+  type EachChange,
   type EditChange,
   type Parentage,
   type Placement,
@@ -13,6 +14,7 @@ import {
   type VariableRef,
   OnChildFailure,
 } from "../../../../src/gen/mesh/v1/transaction.js";
+import { precedes } from "./start-order.js";
 import { type Task, type Tasks, type Variable, variableName } from "./tasks.js";
 
 const BASE_32 = "0123456789ABCDEFGHJKMNPQRSTVWXYZ";
@@ -34,6 +36,7 @@ export class ModelTransaction {
   number = 0;
   /** The tags of its reports. */
   readonly tags: number[] = [];
+  #current: Task | undefined;
 
   constructor(
     readonly tasks: Tasks,
@@ -76,11 +79,13 @@ export class ModelTransaction {
         (linksTo === undefined || found.text === linksTo)
       );
     }
-    const { blocked, otherParentThan, revision = Infinity } = kind.value;
+    const { blocked, otherParentThan, revision = Infinity, started, maxStamp } = kind.value;
     const task = this.#find(kind.value.task);
     return (
       task !== undefined &&
       task.changed.index <= revision &&
+      (started !== true || task.fence > 0) &&
+      (maxStamp === undefined || (task.stamp ?? Infinity) <= maxStamp) &&
       (!blocked || this.tasks.blockersOf(task) > 0) &&
       (!otherParentThan ||
         (task.link !== undefined && task.link.parent !== this.#find(otherParentThan)))
@@ -103,6 +108,9 @@ export class ModelTransaction {
       }
       case "delete":
         this.#delete(this.#find(kind.value.task), kind.value.cascades);
+        return;
+      case "each":
+        this.#each(kind.value);
         return;
       case "trim":
         this.#trim(kind.value);
@@ -127,11 +135,51 @@ export class ModelTransaction {
     }
   }
 
-  #submit({ task: logged, numbered, externalId, rank, placement, parentage }: SubmitChange): void {
+  /** The workload's queues fit in one page. */
+  #each({
+    state,
+    minRank,
+    maxRank = Infinity,
+    beforeMs = Infinity,
+    total,
+    type,
+    changes,
+  }: EachChange): void {
+    const isPending = state === TaskState.PENDING;
+    const timeOf = (task: Task): number => (task.isFinished ? task.finishedAtMs : task.runAtMs);
+    const range = this.#listed([state])
+      .filter((task) =>
+        isPending ? task.rank >= minRank && task.rank <= maxRank : timeOf(task) < beforeMs,
+      )
+      .sort((a, b) =>
+        isPending
+          ? precedes(a, b)
+            ? -1
+            : 1
+          : timeOf(a) - timeOf(b) || a.changed.tick - b.changed.tick,
+      );
+    for (const task of range.slice(0, total)) {
+      this.#current = task;
+      if (this.tasks.byId.get(task.id) === task && task.definition.type === type)
+        this.apply(changes);
+    }
+    this.#current = undefined;
+  }
+
+  #submit({
+    task: logged,
+    numbered,
+    externalId,
+    rank,
+    placement,
+    parentage,
+    stamp,
+  }: SubmitChange): void {
     if (logged?.$case !== "definition") return;
     const task = this.tasks.submit(logged.value, this.#idOf(logged.value.id, numbered));
     if (typeof task === "string") return;
     [task.externalId, task.rank] = [numbered ? String(this.number) : externalId, rank];
+    task.stamp = stamp;
     this.tasks.byExternalId.set(`${task.definition.queue} ${task.externalId}`, task);
     if (placement) this.#place(task, placement);
     if (parentage) this.#attach(task, parentage);
@@ -252,7 +300,10 @@ export class ModelTransaction {
       ({ definition }) => ref.uniqueKey !== "" && definition.uniqueKey === ref.uniqueKey,
     );
     const holder = keyed.find((task) => !task.isFinished) ?? keyed.at(-1);
-    const id = this.#linkOf(ref)?.linkedId ?? holder?.id ?? this.#idOf(ref.id, ref.numbered);
+    const isCurrent = ref.id + ref.uniqueKey + ref.link === "";
+    const id = isCurrent
+      ? this.#current?.id
+      : (this.#linkOf(ref)?.linkedId ?? holder?.id ?? this.#idOf(ref.id, ref.numbered));
     return inQueue.find(
       (task) => task.id === id && (ref.states.length === 0 || ref.states.includes(stateOf(task))),
     );

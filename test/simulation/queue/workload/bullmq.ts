@@ -1,14 +1,11 @@
 // BullMQ's calls. The backend's own code builds the transactions and queries; only its connection is replaced.
 import type { JobJson, JobsOptions } from "bullmq";
+import { VERSION_9 } from "../../../../src/contract/input/mesh-versions.js";
 import type { QueryQueueRequest } from "../../../../src/gen/mesh/v1/query.js";
 import { TaskState } from "../../../../src/gen/mesh/v1/task.js";
 import type { Transaction } from "../../../../src/gen/mesh/v1/transaction.js";
 import type { Writer } from "../../../../src/gen/mesh/v1/writer.js";
-import {
-  moveAllToWait,
-  obliterate,
-  removeInState,
-} from "../../../../src/sdk/bullmq/bulk-changes.js";
+import { clean, moveAllToWait, obliterate } from "../../../../src/sdk/bullmq/bulk-changes.js";
 import { HeldJob, type Holder } from "../../../../src/sdk/bullmq/held-job.js";
 import { removeJob, removeUnprocessedChildren } from "../../../../src/sdk/bullmq/job-removal.js";
 import * as updates from "../../../../src/sdk/bullmq/job-updates.js";
@@ -45,9 +42,10 @@ function openQueue(
   const sender = client.session(random);
   const session = {
     clock: { meshTimeOf: (localMs: number) => localMs },
+    meshVersion: VERSION_9,
     rankOf: (priority = 0) => priority,
     transact: (transaction: Transaction) => sender.transact({ ...transaction, writer }),
-    // `obliterate` cancels the active jobs. It also reads and resets the settings, which other actions own.
+    // `obliterate` cancels the active jobs. It also reads the settings, which other actions own.
     call: () => Promise.resolve({ queue: { controls: {} }, workers: [] }),
     change: (call: string, { id }: { id: string }) =>
       cancel(world, call === "cancelTask" ? model.tasks.byId.get(id) : undefined),
@@ -254,9 +252,11 @@ export const BULLMQ_ACTIONS: Actions = {
       ),
   ),
   cleanJobs: action(1, (world, random) =>
-    removeInState(
+    clean(
       openQueue(world, random),
       oneOf(random, "wait", "delayed", "completed", "failed"),
+      Infinity,
+      Infinity,
     ),
   ),
   // It resets the counter, so that later jobs reuse the IDs of earlier ones.

@@ -8,7 +8,7 @@
 -- Every node with a watcher reads all records, so a large result is "" in its DETAILS, and is kept in EVENT_RESULTS.
 --- @uses attempt-history.lua: truncate_utf8
 --- @uses keys.lua: KEY
---- @defines append_events, previous_event_index, record_change, record_notice
+--- @defines append_events, previous_event_index, record_change, record_notice, type_of
 
 -- Adds an attempt that ended without completing its task. The list consists of ENDED_ATTEMPTS groups, because
 -- many attempts are often lost for the same reason.
@@ -27,7 +27,7 @@ local function add_ended_attempt(list, change, attempt, outcome, message)
 end
 
 local previous_event_index -- set by apply.lua
-local record_change, record_notice, append_events
+local record_change, record_notice, append_events, type_of
 do
   local records, record, remaining = {}, nil, 0
   local RECORD_OVERHEAD_BYTES = 128 -- its ID, and its member of LARGE_EVENTS
@@ -39,7 +39,7 @@ do
 
   -- Reads the type, field 2 of the definition. It follows the ID (field 1), whose tag and length take 1 byte
   -- each.
-  local function type_of(id, definition)
+  function type_of(id, definition)
     local at = #id + 3
     local tag, length, length_high = byte(definition, at, at + 2)
     if tag ~= 18 then return "" end

@@ -90,6 +90,14 @@ function listings.update(entry, state)
   if at_ms < range.earliest_ms then range.earliest_ms = at_ms end
 end
 
+-- Sets one of the fields after PARENTAGE, which may be absent.
+function listings.set(listing, slot, value)
+  for earlier = #listing + 1, slot - 1 do
+    listing[earlier] = false
+  end
+  listing[slot] = value
+end
+
 function listings.blockers_prefix(parent_sequence)
   return "\1" .. parent_sequence .. "\1"
 end

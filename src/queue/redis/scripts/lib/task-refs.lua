@@ -46,7 +46,7 @@ end
 
 -- Returns the ID and the state of the task, or nil. Also returns the variable of a link, even if its task is gone, and
 -- the ID of the task that was examined, even if it did not match.
-function refs.find(ref, at_ms, number)
+function refs.find(ref, at_ms, number, current_id)
   local queue, states, id, link = ref[TASK_REF.QUEUE], ref[TASK_REF.STATES], nil, nil
   if ref[TASK_REF.LINK] ~= "" then
     link = variable_of(refs.variable_key(queue, "", ref[TASK_REF.LINK]), at_ms)
@@ -56,6 +56,7 @@ function refs.find(ref, at_ms, number)
   if not id and ref[TASK_REF.ID] ~= "" then
     id = ref[TASK_REF.IS_NUMBERED] and refs.numbered_id(ref[TASK_REF.ID], number) or ref[TASK_REF.ID]
   end
+  if not id and ref[TASK_REF.LINK] == "" and ref[TASK_REF.UNIQUE_KEY] == "" then id = current_id end
   local state = id and load_task(id)
   if
     not state

@@ -4,12 +4,14 @@
 --- @uses commands.lua: transitions
 --- @uses dependencies.lua: terminate
 --- @uses edits.lua: edits
---- @uses events.lua: record_notice
+--- @uses events.lua: record_notice, type_of
 --- @uses family.lua: parentage
+--- @uses flush.lua: flush
 --- @uses kept-keys.lua: MAX_REPORTED_REVISIONS, delete_key, revision_of_entry, store_key, task_of_key, variable_of
 --- @uses keys.lua: KEY
 --- @uses listed-keys.lua: listed_keys
 --- @uses listed-ranges.lua: ranges
+--- @uses listed-slices.lua: slice_of
 --- @uses listing.lua: TASK_ID_LENGTH, listings
 --- @uses options.lua: is_awaited, is_finished, is_held, is_waiting, options_of
 --- @uses options.lua: rollback_phase
@@ -24,7 +26,8 @@
 
 local SESSION_PREFIX = "\6"
 
-local entry, queue, number, reports, predicted, numbered_id -- of the transaction in progress
+local entry, queue, number, reports, predicted, numbered_id, next_cursor -- of the transaction in progress
+local current_id -- of the EachChange in progress
 -- A counter is written once per command, however often it is incremented.
 local counters, counter_keys
 
@@ -37,7 +40,7 @@ local function may_copy(text)
 end
 
 local function find(ref)
-  local id, state, link, examined = refs.find(ref, entry[ENTRY.AT_MS], number)
+  local id, state, link, examined = refs.find(ref, entry[ENTRY.AT_MS], number, current_id)
   local revision = state and state[CHANGED]
   -- A snapshot may omit an unlisted completed task that is unchanged, and a replay would then decide otherwise.
   if examined and tasks[examined][STATUS] == COMPLETED and not tasks[examined].listing then touch(entry, examined) end
@@ -122,10 +125,12 @@ end
 local tests = {}
 
 --- @unpacks TASK_TEST
-tests[TEST_KIND.TASK] = function(_, _, ref, revision, is_blocked, other_than)
+tests[TEST_KIND.TASK] = function(_, _, ref, revision, is_blocked, other_than, has_started, max_stamp)
   local _, state, _, found_revision = find(ref)
   if not state or (revision and found_revision ~= revision) then return false end
   if is_blocked and not (state.listing and state.listing[LISTING.BLOCKERS] > 0) then return false end
+  if has_started and state[FENCE] == 0 then return false end
+  if max_stamp and (state.listing and state.listing[LISTING.STAMP] or math.huge) > max_stamp then return false end
   if not other_than then return true end
   local parent_id = parentage.parent_of(state)
   return parent_id ~= nil and parent_id ~= find(other_than)
@@ -246,7 +251,17 @@ local function apply_all(list)
 end
 
 --- @unpacks SUBMIT_CHANGE
-changes[CHANGE_KIND.SUBMIT] = function(item, keys_until_ms, is_numbered, external_id, rank, placement, parent, list)
+changes[CHANGE_KIND.SUBMIT] = function(
+  item,
+  keys_until_ms,
+  is_numbered,
+  external_id,
+  rank,
+  placement,
+  parent,
+  list,
+  stamp
+)
   if is_numbered then
     item[1 + SUBMIT_ITEM.ID], external_id =
       refs.numbered_id(string.sub(item[1 + SUBMIT_ITEM.ID], 1, LIMIT.NUMBERED_PREFIX_LENGTH), number),
@@ -275,9 +290,8 @@ changes[CHANGE_KIND.SUBMIT] = function(item, keys_until_ms, is_numbered, externa
             PARK = 0,
             PARENTAGE = 0,
           }
-          if list then
-            state.listing[LISTING.KEY_PREFIX], state.listing[LISTING.LIST] = false, list
-          end
+          if list then listings.set(state.listing, LISTING.LIST, list) end
+          if stamp and entry[ENTRY.VERSION] >= RULE.STAMPS then listings.set(state.listing, LISTING.STAMP, stamp) end
           if entry[ENTRY.VERSION] >= RULE.COMPACT_LISTINGS then listed_keys.claim(id, state) end
         end
         if placement and placement[PLACEMENT.KIND] == PLACEMENT_KIND.FINISH then
@@ -344,7 +358,11 @@ changes[CHANGE_KIND.EDIT] = function(
     if state.listing[LISTING.PARK] ~= 0 then state.listing[LISTING.PARK][PARK.HELD] = false end
     if parentage.is_ready(state) then parentage.wake(entry, id) end
   elseif not is_finished(state) or not key_conflict(state) then
-    if is_finished(state) then revive(entry, id, state) end
+    if is_finished(state) then
+      revive(entry, id, state)
+      -- The caller has not seen the task, so it can store nothing about the attempts so far.
+      if current_id then listings.set(state.listing, LISTING.RERUN_AFTER, state[FENCE]) end
+    end
     place(state, placement)
     mark_changed(entry, id)
   end
@@ -439,6 +457,18 @@ changes[CHANGE_KIND.REPORT] = function(tag, task_ref, variable_ref)
   reports[#reports + 1] = describe(tag, task_ref, variable_ref)
 end
 
+--- @unpacks EACH_CHANGE
+changes[CHANGE_KIND.EACH] = function(from, to, stop, limit, cursor, task_type, own_changes)
+  flush()
+  local _, ids, cursor_after = slice_of(queue .. "\0", from, to, false, 0, stop, limit, cursor)
+  load(ids)
+  for _, id in ipairs(ids) do
+    current_id = id
+    if tasks[id] and type_of(id, tasks[id][DEFINITION]) == task_type then apply_all(own_changes) end
+  end
+  current_id, next_cursor = nil, cursor_after(#ids)
+end
+
 -- `skip_verdict` is set if the call is not new.
 --- @unpacks TRANSACTION
 local function apply_transaction(
@@ -451,7 +481,7 @@ local function apply_transaction(
   predicted_number,
   _
 )
-  queue, number, reports, predicted, numbered_id = own_queue, 0, {}, predicted_number, nil
+  queue, number, reports, predicted, numbered_id, next_cursor = own_queue, 0, {}, predicted_number, nil, nil
   if ending then
     local id, fence = ending[COMMAND.ITEMS][1 + FENCED_ITEM.ID], ending[COMMAND.ITEMS][1 + FENCED_ITEM.FENCE]
     -- Every node ends this attempt, and the fence alone keeps that from happening twice.
@@ -482,7 +512,12 @@ local function apply_transaction(
     end
   end
   apply_all(own_changes)
-  return TRANSACTION_RESULT { VERDICT = VERDICT.APPLIED, VALUE = ending and 0 or number, REPORTS = reports }
+  return TRANSACTION_RESULT {
+    VERDICT = VERDICT.APPLIED,
+    VALUE = ending and 0 or number,
+    REPORTS = reports,
+    CURSOR = next_cursor,
+  }
 end
 
 -- Whether the leader may predict the `count` numbers that follow those of a plain addition; see job-numbers.ts.
