@@ -9,7 +9,7 @@ interface Interface {
   readonly requirements?: Readonly<Record<string, Requirement>>;
 }
 
-export type InterfaceName = "bullmq";
+export type InterfaceName = "bullmq" | "celery" | "typescript" | "python" | "http" | "cli";
 
 export const INTERFACES: Readonly<Record<InterfaceName, Interface>> = {
   bullmq: {
@@ -18,4 +18,9 @@ export const INTERFACES: Readonly<Record<InterfaceName, Interface>> = {
     hasRedis: true,
     requirements: BULLMQ_REQUIREMENTS,
   },
+  celery: { runtime: "python", args: ["celery_cases.py"], hasRedis: true },
+  typescript: { runtime: "node", args: ["native.mjs", "./typescript-cases.mjs"], hasRedis: false },
+  python: { runtime: "python", args: ["python_cases.py"], hasRedis: false },
+  http: { runtime: "node", args: ["native.mjs", "./http-cases.mjs"], hasRedis: false },
+  cli: { runtime: "node", args: ["native.mjs", "./cli-cases.mjs"], hasRedis: false },
 };

@@ -44,7 +44,8 @@ export const BULLMQ_REQUIREMENTS: Readonly<Record<string, Requirement>> = {
   "Queue.drain": BULK,
   "Queue.obliterate": BULK,
   "new Worker, one job and close": SLOW,
-  "Queue.obliterate, empty": { kind: "entries", max: 1 },
+  // BullMQ first calls `pause`, which has an entry of its own.
+  "Queue.obliterate, empty": { kind: "entries", max: 2 },
   "Queue.getJobLogs": { kind: "like", other: "Queue.getJob" },
   "Job.updateData": LIKE_ADD,
   "Job.changePriority": LIKE_ADD,

@@ -1,6 +1,9 @@
 // One interface on one system: a process that runs serve.mjs or serve.py.
+import { printError } from "../../src/cli/terminal/output.js";
 import { Program } from "../measuring/program.js";
 import { spreadOf } from "../measuring/statistics.js";
+
+const STALL_TIMEOUT_MS = 120_000;
 
 export interface CaseNames {
   /** Run on each size of queue. */
@@ -35,7 +38,7 @@ export class Side extends Program {
     try {
       await this.#send({ command: "prepare", name, calls });
       await observe(async () => {
-        ({ durationsMs } = await this.#send<{ durationsMs: number[] }>({ command: "time" }));
+        ({ durationsMs } = await this.#send<{ durationsMs: number[] }>({ command: "time", name }));
       });
     } finally {
       await this.#send({ command: "cleanUp" });
@@ -44,7 +47,11 @@ export class Side extends Program {
   }
 
   async #send<Response>(request: object): Promise<Response> {
-    const response = await this.request<Response & { readonly error?: string }>(request);
+    const timer = setTimeout(() => {
+      printError(`${this.name} has stalled in ${JSON.stringify(request)}`);
+      void this.stop();
+    }, STALL_TIMEOUT_MS);
+    const response = await this.request<Response & { readonly error?: string }>(request).finally(() => clearTimeout(timer));
     if (response.error !== undefined) throw new CaseError(`${this.name}: ${response.error}`);
     return response;
   }
