@@ -12,6 +12,7 @@ import sys
 import tempfile
 import time
 import urllib.request
+import uuid
 import zlib
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -737,6 +738,84 @@ def test_a_running_process_renews_the_bindings_of_its_temporary_queues(monkeypat
         assert renewed == [("temporary", None, "temporary")]
         broker.default_channel.queue_delete("temporary")
         assert broker.default_channel.get_table("renewed") == []
+
+
+class Topic:
+    """A publisher, and the bindings that another process makes in its exchange."""
+
+    def __init__(self, name, broker):
+        self.name, self.broker = name, broker
+        self.exchange = kombu.Exchange(name, "topic")
+        # It shares no memory with the publisher.
+        self.other = exchanges.Exchanges(mesh, "celery", broker.transport.broker.key_prefix)
+
+    def bind(self, queue, expires=False):
+        self.other.bind(mesh.store, self.name, self.binding_of(queue), expires)
+
+    def unbind(self, queue):
+        self.other.unbind(mesh.store, self.name, self.binding_of(queue))
+
+    def binding_of(self, queue):
+        return "mail.*", r"^mail\..*?$", f"{self.name}-{queue}"
+
+    def publish(self, body="text", routing_key="mail.eu"):
+        """Returns the queue of each task that the message has become."""
+        id = str(uuid.uuid4())
+        options = {"routing_key": routing_key, "headers": {"id": id}}
+        self.broker.Producer().publish(body, exchange=self.exchange, **options)
+        return sorted(task.queue.rpartition("-")[2] for task in mesh.list(job_id=id))
+
+
+@pytest.fixture(params=["", "topics-"], ids=["without a key prefix", "with a key prefix"])
+def topic(request):
+    with connect(request.param) as broker:
+        yield Topic(uuid.uuid4().hex[:8], broker)
+
+
+def test_a_publish_to_an_exchange_reads_its_bindings_once(topic, monkeypatch):
+    topic.bind("a")
+    topic.publish()
+    store = topic.broker.transport.broker.app.store
+    monkeypatch.setattr(store, "_query", query := Mock(wraps=store._query))
+    monkeypatch.setattr(store, "_transact", transact := Mock(wraps=store._transact))
+    # Every worker that starts declares its bindings again.
+    topic.bind("a")
+    assert [topic.publish(routing_key=key) for key in ("mail.eu", "mail.us")] == [["a"], ["a"]]
+    assert (query.call_count, transact.call_count) == (0, 2)
+
+
+@pytest.mark.parametrize("size", [1, 2**20], ids=["small", "in parts"])
+def test_a_publish_follows_the_bindings_that_another_process_has_just_changed(topic, size):
+    body = "x" * size
+    assert topic.publish(body) == []
+    topic.bind("a")
+    assert topic.publish(body) == ["a"]
+    topic.bind("b")
+    assert topic.publish(body) == ["a", "b"]
+    topic.unbind("a")
+    assert topic.publish(body) == ["b"]
+    topic.bind("a")
+    topic.unbind("b")
+    assert topic.publish(body) == ["a"]
+    topic.unbind("a")
+    assert topic.publish(body) == []
+
+
+def test_a_publish_does_not_follow_a_binding_that_has_expired(topic, monkeypatch):
+    topic.bind("a")
+    topic.bind("b")
+    assert topic.publish() == ["a", "b"]
+    monkeypatch.setattr(exchanges, "BINDING_TTL_SECONDS", 0.05)
+    topic.bind("b", expires=True)
+    eventually(lambda: len(topic.other.read_table(mesh.store, topic.name).keys) == 1)
+    assert topic.publish() == ["a"]
+
+
+def test_a_table_has_the_bindings_of_every_page(topic, monkeypatch):
+    monkeypatch.setattr(exchanges, "PAGE_SIZE", 2)
+    for queue in "abc":
+        topic.bind(queue)
+    assert topic.publish() == ["a", "b", "c"]
 
 
 def test_redis_options_are_honoured_or_rejected(monkeypatch):

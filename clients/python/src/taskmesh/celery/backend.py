@@ -22,6 +22,7 @@ from ..client.store import Store
 from ..errors import UnavailableError
 from ..gen import transaction_pb2 as pb
 from ..redaction import redact_url
+from .conditions import exists, missing
 from .connection import client_for, settings_of
 from .result_consumer import ResultConsumer, notice_of
 
@@ -122,7 +123,7 @@ class Backend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         state = meta["status"]
         ttl = self._failure_ttl if state == states.FAILURE else self.expires or None
         changes = [
-            _exit_if(_exists(key), _missing(_replaceable(key))),
+            _exit_if(exists(key), missing(_replaceable(key))),
             Store.set_change(key, text, ttl),
             Store.set_change(_replaceable(key), None if state == states.SUCCESS else "1", ttl),
             Store.publish_change(notice_of(key, text)),
@@ -171,14 +172,14 @@ class Backend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         meta = {"status": state, "result": self.encode_result(result, state)}
         save = Store.set_change(part, self._text_of(request.id, meta), self._chord_ttl)
         once = pb.Branch(
-            conditions=[_missing(keys.done), _missing(part)], changes=[save, self._count(keys, 1)]
+            conditions=[missing(keys.done), missing(part)], changes=[save, self._count(keys, 1)]
         )
         progress = [_report(keys.count), _report(keys.size)]
         count, size = self._write([*others, pb.Change(branch=once), *progress]).reports
         if not size.value or count.value != size.value:
             return
         claim = Store.set_change(keys.claim, "1", CLAIM_SECONDS)
-        is_complete = _exists(keys.count, at_least=int(size.value))
+        is_complete = exists(keys.count, at_least=int(size.value))
         claiming = pb.Branch(conditions=[is_complete], changes=[claim, _report(keys.shape)])
         if reports := self._write_unclaimed(keys, [pb.Change(branch=claiming)]).reports:
             self._finish_chord(keys, request, reports[0].value)
@@ -235,7 +236,7 @@ class Backend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         return pb.Change(increment=pb.IncrementChange(key=keys.count, amount=amount, ttl_ms=ttl_ms))
 
     def _write_unclaimed(self, keys: ChordKeys, changes: list[pb.Change]) -> pb.TransactionResult:
-        while not (result := self._write(changes, _missing(keys.claim))).applied:
+        while not (result := self._write(changes, missing(keys.claim))).applied:
             time.sleep(CLAIM_RETRY_SECONDS)
         return result
 
@@ -298,15 +299,6 @@ def _unpack(text: str) -> bytes:
 def _replaceable(key: str) -> str:
     """The variable that marks a state other than success. A condition cannot read the state."""
     return f"replaceable/{key}"
-
-
-def _exists(key: str, at_least: int | None = None) -> pb.Condition:
-    test = pb.VariableTest(variable=pb.VariableRef(key=key), at_least=at_least)
-    return pb.Condition(variable=test)
-
-
-def _missing(key: str) -> pb.Condition:
-    return pb.Condition(negated=True, variable=_exists(key).variable)
 
 
 def _exit_if(*conditions: pb.Condition) -> pb.Change:

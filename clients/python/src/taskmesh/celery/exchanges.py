@@ -13,14 +13,14 @@ import logging
 import re
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 from ..client.base import Client
-from ..client.store import Store, Subscription
+from ..client.store import PAGE_SIZE, Store, Subscription
 from ..errors import (
     RefusedError,
     TaskmeshError,
@@ -29,13 +29,18 @@ from ..errors import (
     unless_forbidden,
     warn_once,
 )
-from ..gen.transaction_pb2 import Transaction
+from ..gen.query_pb2 import Query, VariableRange
+from ..gen.transaction_pb2 import Branch, Change, Condition, Transaction
 from ..transport.forks import PerProcess
 from ..transport.writer import RETRY_SECONDS
+from .conditions import exists, missing
 
 logger = logging.getLogger(__package__)
 
 PREFIX = "kombu:"
+#: The variable that is written whenever any exchange gets a new binding.
+ADDED = f"{PREFIX}binding-added"
+MAX_CACHED_TABLES = 1_000
 MAX_NOTICE_BYTES = 1_048_576
 #: Beyond this, a local queue drops its oldest message.
 MAX_LOCAL_MESSAGES = 100_000
@@ -46,6 +51,16 @@ BINDING_TTL_SECONDS, RENEWAL_SECONDS = 7 * 86_400.0, 86_400.0
 Binding = tuple[str, str | None, str]
 #: Marks a fanout exchange, whose type a publisher may not know.
 FANOUT: Binding = ("", None, "")
+
+
+@dataclass(frozen=True)
+class Table:
+    """The bindings of an exchange when they were read."""
+
+    #: The variable of each binding.
+    keys: Mapping[Binding, str]
+    #: Holds until a binding is added.
+    no_additions: Condition
 
 
 @dataclass
@@ -66,6 +81,8 @@ class Exchanges:
         #: The keys of the bindings that this process renews.
         self._expiring: set[str] = set()
         self._renewal: Future[None] | None = None
+        #: By exchange. They can be outdated, so a publish that uses one needs `conditions_for`.
+        self.tables: dict[str, Table] = {}
         self.local: dict[str, LocalQueue] = {}
         self._subscription: Subscription | None = None
         self._lock = threading.Lock()
@@ -84,6 +101,7 @@ class Exchanges:
             if error.code != "overloaded":
                 raise
             self._postponed.add(key)
+            self.tables.pop(exchange, None)
             background.start(self._bind_later(key))
 
     def unbind(self, store: Store, exchange: str, binding: Binding) -> None:
@@ -99,7 +117,9 @@ class Exchanges:
 
     def _write_of(self, key: str) -> Transaction:
         ttl = BINDING_TTL_SECONDS if key in self._expiring else None
-        return Transaction(queue=self._queue, changes=[Store.set_change(key, "1", ttl)])
+        if_new = Branch(conditions=[missing(key)], changes=[Store.set_change(ADDED, "1")])
+        changes = [Change(branch=if_new), Store.set_change(key, "1", ttl)]
+        return Transaction(queue=self._queue, changes=changes)
 
     async def _bind_later(self, key: str) -> None:
         while key in self._postponed:
@@ -117,15 +137,41 @@ class Exchanges:
                     if key in self._expiring:
                         await self._store._transact(self._write_of(key))
 
-    def bindings(self, store: Store, exchange: str) -> list[Binding]:
-        # A stored binding may lack the key prefix. It still leads to this application's queue.
-        for prefix in map(_binding_prefix, dict.fromkeys([self._scoped(exchange), exchange])):
-            postponed = [key for key in self._postponed.copy() if key.startswith(prefix)]
-            with self._requiring_access():
-                keys = [*store.scan(self._queue, prefix), *postponed]
-            if keys:
-                return [tuple(json.loads(key.removeprefix(prefix))) for key in keys]
-        return []
+    def read_table(self, store: Store, exchange: str) -> Table:
+        """Also replaces the exchange's entry in `tables`."""
+        with self._requiring_access():
+            table = self._read_table(store, self._scoped(exchange))
+            if not table.keys and self._key_prefix:
+                # A stored binding may lack the key prefix. It still leads to this application's queue.
+                table = Table(self._read_table(store, exchange).keys, table.no_additions)
+        if len(self.tables) >= MAX_CACHED_TABLES:
+            self.tables.clear()
+        self.tables[exchange] = table
+        return table
+
+    def _read_table(self, store: Store, exchange: str) -> Table:
+        prefix = _binding_prefix(exchange)
+        postponed = [key for key in self._postponed.copy() if key.startswith(prefix)]
+        ranges = (
+            VariableRange(key=ADDED),
+            VariableRange(key=prefix, is_prefix=True, limit=PAGE_SIZE),
+        )
+        added, page = store.query(self._queue, [Query(variables=one) for one in ranges])
+        is_partial = page.HasField("next_after")
+        stored = store.scan(self._queue, prefix) if is_partial else (v.key for v in page.variables)
+        return Table(
+            {tuple(json.loads(key.removeprefix(prefix))): key for key in [*stored, *postponed]},
+            exists(ADDED, self._queue, revision=added.variables[0].revision)
+            if added.variables
+            else missing(ADDED, self._queue),
+        )
+
+    def conditions_for(self, table: Table, used: Sequence[Binding]) -> list[Condition]:
+        """They hold as long as a new table would have the same matches for a routing key.
+
+        Each match is tested, because a binding that expires writes nothing.
+        """
+        return [table.no_additions, *(exists(table.keys[one], self._queue) for one in used)]
 
     def bound_queues(self) -> set[str]:
         """Also those of applications with another key prefix."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any
@@ -15,7 +15,8 @@ from kombu.transport import virtual
 from kombu.utils.json import dumps
 
 from ..client.store import Store
-from ..errors import TaskmeshError, unless_forbidden
+from ..errors import RefusedError, TaskmeshError, unless_forbidden
+from ..gen.transaction_pb2 import Condition
 from ..transport.green_threads import wait_for
 from . import backlog, ownership
 from .broker import Broker
@@ -114,7 +115,7 @@ class RoutingChannel(virtual.Channel):
                 self.queue_unbind(queue, exchange, key)
 
     def get_table(self, exchange: str) -> list[Binding]:
-        return self.broker.exchanges.bindings(self.store, exchange)
+        return list(self.broker.exchanges.read_table(self.store, exchange).keys)
 
     def count_pending(self, queue: str) -> int:
         return backlog.count(self.store, self.broker.name_of(queue))
@@ -176,10 +177,27 @@ class RoutingChannel(virtual.Channel):
                 self._broadcast("", key, message)
             else:
                 self._submit([key], message)
-        elif self._is_broadcast(exchange) or FANOUT in (table := self.get_table(exchange)):
+        elif self._is_broadcast(exchange):
             self._broadcast(exchange, key, message)
-        elif queues := {one[2] for one in table if re.match(_pattern_of(one), key)}:
-            self._submit(sorted(queues), message)
+        elif not self._submit_by_cached_table(exchange, key, message):
+            self._route_by_new_table(exchange, key, message)
+
+    def _submit_by_cached_table(self, exchange: str, key: str, message: Any) -> bool:
+        """Saves a read. Returns whether the table was current and the message is stored."""
+        table = self.broker.exchanges.tables.get(exchange)
+        if table is None or FANOUT in table.keys or not (matches := _matches(table.keys, key)):
+            return False
+        conditions = self.broker.exchanges.conditions_for(table, matches)
+        # The queue that rejects the message may no longer be bound.
+        with suppress(RefusedError):
+            return self._submit(_queues_of(matches), message, conditions)
+        return False
+
+    def _route_by_new_table(self, exchange: str, key: str, message: Any) -> None:
+        if FANOUT in (table := self.get_table(exchange)):
+            self._broadcast(exchange, key, message)
+        elif matches := _matches(table, key):
+            self._submit(_queues_of(matches), message)
         elif self.deadletter_queue:
             self._submit([self.deadletter_queue], message)
 
@@ -201,7 +219,9 @@ class RoutingChannel(virtual.Channel):
         else:
             wait_for(sent)
 
-    def _submit(self, queues: Sequence[str], message: Any) -> None:
+    def _submit(
+        self, queues: Sequence[str], message: Any, conditions: Sequence[Condition] = ()
+    ) -> bool:
         if not self.broker.key_prefix:
             message[UNPREFIXED] = True
         if app := ownership.publisher.get():
@@ -209,12 +229,21 @@ class RoutingChannel(virtual.Channel):
             for queue in queues:
                 ownership.claim(self.broker, self.store, queue, app, app_name)
         names = [self.broker.name_of(queue) for queue in queues]
-        submit(self.broker.app, self.store, names, message, self._priority_of(message))
+        priority = self._priority_of(message)
+        return submit(self.broker.app, self.store, names, message, priority, conditions)
 
     def _priority_of(self, message: Any) -> int:
         priority: int = self._get_message_priority(message)
         priority = max((one for one in self.broker.priority_steps if one <= priority), default=0)
         return self.max_priority - priority if self.broker.is_lowest_first else priority
+
+
+def _matches(table: Iterable[Binding], routing_key: str) -> list[Binding]:
+    return [one for one in table if re.match(_pattern_of(one), routing_key)]
+
+
+def _queues_of(bindings: Iterable[Binding]) -> list[str]:
+    return sorted({queue for _, _, queue in bindings})
 
 
 def _pattern_of(binding: Binding) -> str:

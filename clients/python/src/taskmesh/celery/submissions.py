@@ -14,7 +14,7 @@ from ..client.base import Client
 from ..client.store import Store
 from ..errors import RefusedError
 from ..gen.task_service_pb2 import SubmitTaskRequest
-from ..gen.transaction_pb2 import Change, SetChange, TaskRef, Transaction, VariableRef
+from ..gen.transaction_pb2 import Change, Condition, SetChange, TaskRef, Transaction, VariableRef
 from ..times import now_ms
 from ..validation import (
     CONTROL_CHARACTER,
@@ -35,8 +35,18 @@ MAX_DELAY_MS = MAX_AHEAD_MS - DAY_MS
 UNNAMED = "message"
 
 
-def submit(app: Client, store: Store, queues: Sequence[str], message: Any, priority: int) -> None:
-    """:param queues: their names in the mesh"""
+def submit(
+    app: Client,
+    store: Store,
+    queues: Sequence[str],
+    message: Any,
+    priority: int,
+    conditions: Sequence[Condition],
+) -> bool:
+    """Returns whether the message is stored, which it always is without `conditions`.
+
+    :param queues: their names in the mesh
+    """
     headers, task_ids = message["headers"], task_ids_of(message)
     for key in headers.keys() & ("argsrepr", "kwargsrepr"):
         # The mesh rejects lone surrogates, as in undecodable file names. These are only shown.
@@ -59,11 +69,16 @@ def submit(app: Client, store: Store, queues: Sequence[str], message: Any, prior
             # Celery has computed the ETA and the expiry from this machine's clock.
             task.run_at_ms = app.connection.log_clock().log_time_of(eta_ms)
         is_large = len(data) > DEFAULT_DATA_LIMIT_BYTES and not _fits(app, task)
+        if is_large and conditions:
+            # An upload takes several transactions, and a failed condition would abandon it.
+            return False
         changes.append(upload(store, change, message) if is_large else change)
         if delay_ms > 0:
             changes.append(link_to(change, delay_ms))
-    store.transact(Transaction(queue=queues[0], changes=changes))
-    task_ids.clear()
+    result = store.transact(Transaction(queue=queues[0], conditions=conditions, changes=changes))
+    if result.applied:
+        task_ids.clear()
+    return result.applied
 
 
 def type_of(task_name: object) -> str:
