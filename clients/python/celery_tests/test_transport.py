@@ -4,6 +4,7 @@ import asyncio
 import gc
 import hashlib
 import json
+import math
 import os
 import signal
 import socket
@@ -767,7 +768,8 @@ class Topic:
 
 
 @pytest.fixture(params=["", "topics-"], ids=["without a key prefix", "with a key prefix"])
-def topic(request):
+def topic(request, monkeypatch):
+    monkeypatch.setattr(exchanges, "TABLE_TTL_SECONDS", math.inf)
     with connect(request.param) as broker:
         yield Topic(uuid.uuid4().hex[:8], broker)
 
@@ -809,6 +811,15 @@ def test_a_publish_does_not_follow_a_binding_that_has_expired(topic, monkeypatch
     topic.bind("b", expires=True)
     eventually(lambda: len(topic.other.read_table(mesh.store, topic.name).keys) == 1)
     assert topic.publish() == ["a"]
+
+
+def test_a_publish_soon_follows_a_binding_of_the_previous_release(topic, monkeypatch):
+    topic.bind("a")
+    assert topic.publish() == ["a"]
+    [key] = topic.other.read_table(mesh.store, topic.name).keys.values()
+    mesh.store.set("celery", key.replace('-a"]', '-b"]'), "1")
+    monkeypatch.setattr(exchanges, "TABLE_TTL_SECONDS", 0)
+    assert topic.publish() == ["a", "b"]
 
 
 def test_a_table_has_the_bindings_of_every_page(topic, monkeypatch):

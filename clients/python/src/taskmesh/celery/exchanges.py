@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from time import monotonic
 from typing import Any
 
 from ..client.base import Client
@@ -41,6 +42,8 @@ PREFIX = "kombu:"
 #: The variable that is written whenever any exchange gets a new binding.
 ADDED = f"{PREFIX}binding-added"
 MAX_CACHED_TABLES = 1_000
+#: Limits how long a publisher overlooks a binding that release 0.6 has stored, without `ADDED`.
+TABLE_TTL_SECONDS = 5.0
 MAX_NOTICE_BYTES = 1_048_576
 #: Beyond this, a local queue drops its oldest message.
 MAX_LOCAL_MESSAGES = 100_000
@@ -61,6 +64,7 @@ class Table:
     keys: Mapping[Binding, str]
     #: Holds until a binding is added.
     no_additions: Condition
+    read_at: float = field(default_factory=monotonic)
 
 
 @dataclass
@@ -81,8 +85,7 @@ class Exchanges:
         #: The keys of the bindings that this process renews.
         self._expiring: set[str] = set()
         self._renewal: Future[None] | None = None
-        #: By exchange. They can be outdated, so a publish that uses one needs `conditions_for`.
-        self.tables: dict[str, Table] = {}
+        self._tables: dict[str, Table] = {}
         self.local: dict[str, LocalQueue] = {}
         self._subscription: Subscription | None = None
         self._lock = threading.Lock()
@@ -101,7 +104,7 @@ class Exchanges:
             if error.code != "overloaded":
                 raise
             self._postponed.add(key)
-            self.tables.pop(exchange, None)
+            self._tables.pop(exchange, None)
             background.start(self._bind_later(key))
 
     def unbind(self, store: Store, exchange: str, binding: Binding) -> None:
@@ -137,16 +140,20 @@ class Exchanges:
                     if key in self._expiring:
                         await self._store._transact(self._write_of(key))
 
+    def cached_table(self, exchange: str) -> Table | None:
+        """It can be outdated, so a publish that uses it needs `conditions_for`."""
+        table = self._tables.get(exchange)
+        return table if table and monotonic() - table.read_at < TABLE_TTL_SECONDS else None
+
     def read_table(self, store: Store, exchange: str) -> Table:
-        """Also replaces the exchange's entry in `tables`."""
         with self._requiring_access():
             table = self._read_table(store, self._scoped(exchange))
             if not table.keys and self._key_prefix:
                 # A stored binding may lack the key prefix. It still leads to this application's queue.
                 table = Table(self._read_table(store, exchange).keys, table.no_additions)
-        if len(self.tables) >= MAX_CACHED_TABLES:
-            self.tables.clear()
-        self.tables[exchange] = table
+        if len(self._tables) >= MAX_CACHED_TABLES:
+            self._tables.clear()
+        self._tables[exchange] = table
         return table
 
     def _read_table(self, store: Store, exchange: str) -> Table:

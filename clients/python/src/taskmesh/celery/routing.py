@@ -184,7 +184,7 @@ class RoutingChannel(virtual.Channel):
 
     def _submit_by_cached_table(self, exchange: str, key: str, message: Any) -> bool:
         """Saves a read. Returns whether the table was current and the message is stored."""
-        table = self.broker.exchanges.tables.get(exchange)
+        table = self.broker.exchanges.cached_table(exchange)
         if table is None or FANOUT in table.keys or not (matches := _matches(table.keys, key)):
             return False
         conditions = self.broker.exchanges.conditions_for(table, matches)
