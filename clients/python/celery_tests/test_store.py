@@ -16,6 +16,7 @@ from taskmesh.gen.query_pb2 import Query
 from taskmesh.gen.transaction_pb2 import TaskRef, Transaction, TransactResponse
 from taskmesh.transport.channel import RpcError
 from taskmesh.transport.mesh import Mesh
+from taskmesh.transport.node import Method, Node
 
 
 @pytest.fixture
@@ -27,6 +28,21 @@ def app() -> Iterator[App]:
 @pytest.fixture
 def queue() -> str:
     return f"store-{uuid.uuid4().hex}"
+
+
+def test_a_query_goes_to_the_leader_on_a_stream(
+    app: App, queue: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call, calls = Mesh._call_on_stream, []
+
+    async def record(mesh: Mesh, node: Node, method: Method, *rest: Any) -> Any:
+        calls.append((method(node).name, node.address == mesh.connected_leader))
+        return await call(mesh, node, method, *rest)
+
+    app.store.set(queue, "key", "1")
+    monkeypatch.setattr(Mesh, "_call_on_stream", record)
+    assert app.store.get(queue, "key") == "1"
+    assert calls[0] == ("StreamQueries", True)
 
 
 def test_a_resent_transaction_applies_once(

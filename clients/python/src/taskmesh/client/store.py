@@ -193,6 +193,8 @@ class Store:
                 lambda node: node.queues.QueryQueue,
                 lambda _: request,
                 retry_for=connection.retry_for if retry_for is None else retry_for,
+                needs_leader=True,
+                stream=lambda node: node.queues.StreamQueries,
                 waits_out_unavailability=True,
             )
 

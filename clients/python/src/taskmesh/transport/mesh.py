@@ -110,6 +110,7 @@ class Mesh:
         *,
         retry_for: float,
         is_write: bool = False,
+        needs_leader: bool = False,
         first_try_seconds: float = TRY_TIMEOUT_SECONDS,
         stream: Method | None = None,
         on_delivery: Callable[[int], None] | None = None,
@@ -123,6 +124,7 @@ class Mesh:
         :param retry_for: how long new tries may start
         :param is_write: whether the call is a write. A write goes to the leader first, and a lost
             response leaves its outcome unknown
+        :param needs_leader: whether a read goes to the leader first, because others forward it
         :param stream: the stream that carries `method`
         :param on_delivery: replaces `Delivery.count` of the current call
         :param checks_leader: if not, a known leader is checked only with the members
@@ -141,7 +143,7 @@ class Mesh:
                 # Concurrent calls share the discovery, which keeps their order.
                 await self._refresh_leader()
             pause = backoff
-            for node in self._nodes_by_preference(is_write):
+            for node in self._nodes_by_preference(is_write or needs_leader):
                 if not await self._is_reachable(node):
                     continue
                 if self._version < MINIMUM_VERSION and (problem := await self._check_version(node)):
@@ -303,7 +305,7 @@ class Mesh:
 
     async def reachable_node(self) -> Node | None:
         await self._refresh_leader()
-        for node in self._nodes_by_preference(is_write=False):
+        for node in self._nodes_by_preference(prefers_leader=False):
             if await self._is_reachable(node):
                 return node
         return None
@@ -395,21 +397,21 @@ class Mesh:
             if response.cancelled():
                 abandon()
 
-    def _nodes_by_preference(self, is_write: bool) -> Iterator[Node]:
+    def _nodes_by_preference(self, prefers_leader: bool) -> Iterator[Node]:
         """Addresses that have worked come first, since any node forwards to the leader.
 
-        Among them, changes prefer the leader and reads prefer the others.
+        Among them, a call prefers either the leader or the others.
         """
         nodes = list(self._nodes.values())
         leader = self._nodes.get(self._leader or "")
-        if is_write and leader and leader.reachability is Reachability.REACHABLE:
+        if prefers_leader and leader and leader.reachability is Reachability.REACHABLE:
             yield leader
             nodes.remove(leader)
         now = monotonic()
 
         def rank(node: Node) -> tuple[Reachability, bool, bool]:
-            is_avoided = not is_write and node.avoided_until > now
-            return node.reachability, is_avoided, (node.address == self._leader) != is_write
+            is_avoided = not prefers_leader and node.avoided_until > now
+            return node.reachability, is_avoided, (node.address == self._leader) != prefers_leader
 
         random.shuffle(nodes)
         yield from sorted(nodes, key=rank)
@@ -433,7 +435,7 @@ class Mesh:
         queries: list[asyncio.Task[bool]] = []
         try:
             if is_settled and not waits_for_all:
-                follower = next(self._nodes_by_preference(is_write=False))
+                follower = next(self._nodes_by_preference(prefers_leader=False))
                 if await self._query_leader(follower):
                     return
             queries = [asyncio.create_task(self._query_leader(one)) for one in self._nodes.values()]
@@ -458,7 +460,7 @@ class Mesh:
 
     def _refresh_members(self) -> None:
         async def query_one_node() -> None:
-            for node in self._nodes_by_preference(is_write=False):
+            for node in self._nodes_by_preference(prefers_leader=False):
                 if await self._is_reachable(node):
                     if not await self._query_leader(node, MAX_TRY_TIMEOUT_SECONDS):
                         # A partitioned or removed node would keep reporting outdated members.
