@@ -29,7 +29,7 @@ interface Options {
   readonly python?: string;
 }
 
-const WARM_UP = { ms: 3_000, calls: 10 } as const;
+const WARM_UP = { ms: 2_000, calls: 10 } as const;
 const PROFILE_MS = 1_000;
 
 const PROFILED_PARTS = ["leader", "each follower", "gateway"];

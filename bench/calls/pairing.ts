@@ -6,7 +6,7 @@ import type { Side } from "./side.js";
 const ROUND_MS = 60;
 const MAX_CALLS = 10;
 /** No further round starts after this time. */
-const CASE_MS = 700;
+const CASE_MS = 500;
 
 export interface Pair {
   readonly mesh: Side;
