@@ -52,8 +52,8 @@ export const HANDLERS = {
   succeed: () => 1,
   fail: () => Promise.reject(new NonRetryableError("failed")),
   async call({ data }, ctx) {
- await HANDLER_CALLS[data]?.(ctx);
-},
+    await HANDLER_CALLS[data]?.(ctx);
+  },
   // A result that cannot be stored stops its task.
   stop: (_, ctx) => ctx.step("step", () => 1n),
   async workflow(_, ctx) {
@@ -68,7 +68,12 @@ export const HANDLERS = {
 export async function fixtureOf(jobs) {
   const client = await connect();
   const queue = newName();
-  const worker = createWorker({ handlers: HANDLERS, queues: [queue, "default"], concurrency: CONCURRENCY, log: SILENT });
+  const worker = createWorker({
+    handlers: HANDLERS,
+    queues: [queue, "default"],
+    concurrency: CONCURRENCY,
+    log: SILENT,
+  });
   await worker.start();
   const tenth = jobs / 10;
   // The oldest task is the last that a search reaches.

@@ -51,7 +51,9 @@ export class Side extends Program {
       printError(`${this.name} has stalled in ${JSON.stringify(request)}`);
       void this.stop();
     }, STALL_TIMEOUT_MS);
-    const response = await this.request<Response & { readonly error?: string }>(request).finally(() => clearTimeout(timer));
+    const response = await this.request<Response & { readonly error?: string }>(request).finally(
+      () => clearTimeout(timer),
+    );
     if (response.error !== undefined) throw new CaseError(`${this.name}: ${response.error}`);
     return response;
   }
