@@ -269,9 +269,9 @@ export class TaskStore extends Keyspace {
 
   async #addJob(task: Task, omitted: ReadonlySet<string>): Promise<void> {
     if (task.unopened !== undefined) return;
-    // Only a BullMQ job has variables, and its counters matter only once it is dead.
+    // Only a BullMQ job that has started has variables, and its counters matter only once it is dead.
     const names =
-      frameworkOf(task) === "bullmq"
+      task.fence > 0 && frameworkOf(task) === "bullmq"
         ? JOB_VARIABLES.slice(0, task.status === TaskStatus.DEAD ? 2 : 1)
         : [];
     const keys = names.map((name) => variableKey(task.queue, task.id, name));

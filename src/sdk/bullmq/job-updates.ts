@@ -66,13 +66,12 @@ async function writeToJob(
   jobId: string,
   command: string,
   changesOf: (ref: TaskRef) => Change[],
-  ordered = false,
 ): Promise<Report[]> {
   const held = queue.held.get(jobId);
   const ref = held === undefined ? queue.jobRef(jobId) : queue.taskRef(held.job.task.id);
   const { applied, reports } = await queue.transact(
     changesOf(ref),
-    { conditions: [exists(ref)], ordered },
+    { conditions: [exists(ref)] },
     held === undefined
       ? { scope: queue.callerScope }
       : { isPatient: true, scope: attemptScope(held.attempt.assignment, held.consumer.scope) },
@@ -81,34 +80,23 @@ async function writeToJob(
   return reports;
 }
 
-/**
- * Overrides the data with a variable, which needs no read.
- * @param rewrites replaces the envelope instead, which frees the old data, unless the job is active
- */
-export async function updateData(
-  queue: MeshQueue,
-  jobId: string,
-  data: unknown,
-  rewrites = false,
-): Promise<void> {
+/** A job that is not active is read, because a variable would keep the old data, and native handlers would get that. */
+export async function updateData(queue: MeshQueue, jobId: string, data: unknown): Promise<void> {
   const json = jsonOf(data) ?? "{}";
   checkDataSize(`the job "${jobId}"`, json);
   const override = (ref: TaskRef): Change[] => [
     write(variableRef(ref, `${CHANGES_PREFIX}data`), { $case: "text", value: json }),
   ];
-  if (!rewrites) {
-    // Unless the transaction is ordered, a waiting job could start with its old data after the update.
-    await writeToJob(queue, jobId, "updateData", override, !queue.held.has(jobId));
-    return;
-  }
-  await changeJob(queue, jobId, "updateData", ({ state, envelope }, ref) =>
-    state === TaskState.RUNNING
-      ? override(ref)
-      : [
-          edit(ref, { data: encodeEnvelope(envelope, json) }),
-          ...writeChanges(ref, { data: undefined }),
-        ],
-  );
+  if (queue.held.has(jobId)) await writeToJob(queue, jobId, "updateData", override);
+  else
+    await changeJob(queue, jobId, "updateData", ({ state, envelope }, ref) =>
+      state === TaskState.RUNNING
+        ? override(ref)
+        : [
+            edit(ref, { data: encodeEnvelope(envelope, json) }),
+            ...writeChanges(ref, { data: undefined }),
+          ],
+    );
 }
 
 /** Stores the last value, and publishes all. Each is JSON text, or empty for undefined. */

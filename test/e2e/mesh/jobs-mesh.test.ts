@@ -190,6 +190,14 @@ test("an operator's retry resets a job's attempts, and BullMQ's own does not", a
   expect(await outcome(3)).toEqual([0, "attempts_exhausted"]);
 });
 
+test("updateData replaces the data of a waiting job's task", async () => {
+  const job = await application("updates").queue().add("step", "first", { jobId: "updated" });
+
+  await job.updateData("second");
+
+  expect((await find("jobId=updated")).data).toMatchObject({ data: "second" });
+});
+
 test("an edit replaces the data that a job stored, and a copy is a new job", async () => {
   const app = application("edits");
   app.worker(async (job) => {

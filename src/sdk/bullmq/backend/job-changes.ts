@@ -36,12 +36,10 @@ export abstract class JobChangeCalls extends JobReadCalls {
 
   // Changing jobs
 
-  updateData({ id = "", finishedOn }: MinimalJob, data: unknown): Promise<void> {
-    // Applications update a finished job in order to discard its data.
-    const rewrites = Boolean(finishedOn);
-    const mode = rewrites ? "plan" : "send";
+  updateData({ id = "" }: MinimalJob, data: unknown): Promise<void> {
+    const mode = this.meshQueue.held.has(id) ? "send" : "plan";
     return this.calls.run({ mode, jobId: id, kind: "updateData" }, (queue) =>
-      updates.updateData(queue, id, data, rewrites),
+      updates.updateData(queue, id, data),
     );
   }
 
