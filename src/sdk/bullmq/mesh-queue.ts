@@ -51,7 +51,7 @@ export interface Stored<Value> extends Pick<Variable, "revision" | "ttlMs"> {
   readonly value: Value;
 }
 
-interface QueueStatus extends Pick<QueueLimits, "concurrency" | "rate"> {
+export interface QueueStatus extends Pick<QueueLimits, "concurrency" | "rate"> {
   readonly paused: boolean;
   readonly pending: number;
   readonly workerTasks: number;

@@ -4,7 +4,7 @@
 import { VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { QueueLimits } from "../../gen/mesh/v1/queue.js";
 import { unsupported } from "./errors.js";
-import type { MeshQueue } from "./mesh-queue.js";
+import type { MeshQueue, QueueStatus } from "./mesh-queue.js";
 import { hasOtherWork } from "./other-work.js";
 
 type Meta = Record<string, string>;
@@ -20,8 +20,8 @@ const LIMIT_OF_FIELD = new Map<string, Limit>([
   ["duration", "rate"],
 ]);
 
-export async function readMeta(queue: MeshQueue): Promise<Meta> {
-  const { paused, concurrency, rate } = await queue.status();
+export async function readMeta(queue: MeshQueue, status?: QueueStatus): Promise<Meta> {
+  const { paused, concurrency, rate } = status ?? (await queue.status());
   return {
     ...queue.localMeta,
     ...(paused && { paused: "1" }),
@@ -30,10 +30,8 @@ export async function readMeta(queue: MeshQueue): Promise<Meta> {
   };
 }
 
-async function restrictsOtherWork(queue: MeshQueue, setting: Limit | "paused"): Promise<boolean> {
-  const status = await queue.status();
-  const isForAll = Boolean(status[setting]) && !status.onlyFor[setting];
-  return isForAll && (await hasOtherWork(queue));
+function isForAll(status: QueueStatus, setting: Limit | "paused"): boolean {
+  return Boolean(status[setting]) && !status.onlyFor[setting];
 }
 
 /** Whether writing these fields involves the mesh. */
@@ -47,7 +45,8 @@ export async function writeMeta(
   values: Readonly<Record<string, string | number | undefined>>,
 ): Promise<number> {
   const fields = Object.keys(values);
-  const before = isShared(fields) ? await readMeta(queue) : { ...queue.localMeta };
+  const status = isShared(fields) ? await queue.status() : undefined;
+  const before = status ? await readMeta(queue, status) : { ...queue.localMeta };
   const changed = new Set<Limit>();
   for (const [field, value] of Object.entries(values)) {
     const limit = LIMIT_OF_FIELD.get(field);
@@ -63,7 +62,7 @@ export async function writeMeta(
   const limits = { ...NO_LIMITS, concurrency: numberOf("concurrency"), rate };
   const { session, meshName: name, taskType: type } = queue;
   for (const only of changed) {
-    if (!(await restrictsOtherWork(queue, only)))
+    if (!(status && isForAll(status, only) && (await hasOtherWork(queue))))
       await session.change("limitQueue", { name, limits, only, type });
     else if (limits[only] && fields.some((field) => String(values[field]) !== before[field]))
       throw unsupported(
@@ -83,7 +82,7 @@ export async function setPaused(queue: MeshQueue, isPaused: boolean): Promise<vo
     const { published } = await session.change(isPaused ? "pauseQueue" : "resumeQueue", request);
     if (published === true) return;
   }
-  if (!isPaused && (await restrictsOtherWork(queue, "paused"))) return;
+  if (!isPaused && isForAll(await queue.status(), "paused") && (await hasOtherWork(queue))) return;
   await queue.transact([queue.publish(event)]);
   if (!isPaused) await session.change("resumeQueue", { name });
 }

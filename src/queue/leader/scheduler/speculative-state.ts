@@ -197,16 +197,13 @@ export class SpeculativeState {
       // Only Redis knows when a suspended task resumes.
       if (release.suspension === undefined) this.#applyRelease(release, index, atMs);
     }
-    const notices: Command[] = [];
-    const operations = outgoing.operations.map((one) =>
-      withoutNotice(this.#applyOperation(one, index, atMs, notices)),
-    );
+    const operations = outgoing.operations.map((one) => this.#applyOperation(one, index, atMs));
     for (const { kind } of outgoing.others) {
       if (kind?.$case !== "overdue") continue;
       for (const id of kind.value.taskIds) this.#applyOverdue(id, index, atMs);
     }
     const others = outgoing.others.map((command) => this.#withoutRunningQueues(command));
-    return { ...outgoing, operations, others: [...notices, ...others] };
+    return { ...outgoing, operations, others: [...operations.flatMap(takeNotice), ...others] };
   }
 
   /** See `ExpireCommand.forgotten`. The gates lack the attempts whose end is proposed, and the table the newest ones. */
@@ -301,16 +298,8 @@ export class SpeculativeState {
     else pending.add(pendingFromRelease(running, release), index);
   }
 
-  /**
-   * Duplicate and expired operations have no effect, so they must not change the speculative state.
-   * @param notices receives the command that publishes the operation's notice
-   */
-  #applyOperation(
-    operate: OperateCommand,
-    index: number,
-    atMs: number,
-    notices: Command[],
-  ): OperateCommand {
+  /** Duplicate and expired operations have no effect, so they must not change the speculative state. */
+  #applyOperation(operate: OperateCommand, index: number, atMs: number): OperateCommand {
     const { operation, command } = operate;
     if (operation === undefined || !this.#takesEffect(operation, index, atMs))
       return withoutTasks(operate);
@@ -329,11 +318,8 @@ export class SpeculativeState {
       const wasOrdered = gates.isOrdered(name);
       gates.configure(kind.value, atMs);
       pending.controlsChanged(name, wasOrdered);
-      if (notice === undefined || (paused === true && gates.running(name) > 0)) return operate;
-      const write = { conditions: [], changes: [], notices: [notice] };
-      const value = { writes: [{ id: "", queue: name, write }] };
-      notices.push({ kind: { $case: "writeVariables", value } });
-      return { ...operate, note: PUBLISHED_NOTE };
+      if (notice !== undefined && (paused === false || gates.running(name) === 0))
+        return { ...operate, note: PUBLISHED_NOTE };
     } else if (kind?.$case === "configureLimit") {
       gates.configureLimit(kind.value, atMs);
       if (kind.value.key !== "") pending.keyChanged(kind.value.key);
@@ -407,11 +393,13 @@ function withQueueRetention(submitted: TaskDefinition, gates: QueueGates): TaskD
   return { ...task, queueRetention: { completedMs, deadMs }, countedByQueue };
 }
 
-function withoutNotice(operate: OperateCommand): OperateCommand {
-  const kind = operate.command?.kind;
-  if (kind?.$case !== "configureQueue") return operate;
-  const value = { ...kind.value, notice: undefined };
-  return { ...operate, command: { kind: { $case: "configureQueue", value } } };
+/** Removes an operation's notice, and returns the command that publishes it, if any. */
+function takeNotice({ command, note }: OperateCommand): Command[] {
+  if (command?.kind?.$case !== "configureQueue") return [];
+  const { name: queue, notice = "" } = command.kind.value;
+  command.kind.value.notice = undefined;
+  const writes = [{ id: "", queue, write: { conditions: [], changes: [], notices: [notice] } }];
+  return note === PUBLISHED_NOTE ? [{ kind: { $case: "writeVariables", value: { writes } } }] : [];
 }
 
 /**

@@ -31,7 +31,8 @@ local function read_log(key)
   if redis.call("XLEN", key) > MAX_LOG_LINES then return nil end
   local lines = {}
   for i, item in ipairs(redis.call("XRANGE", key, "-", "+")) do
-    lines[i] = item[2][2]
+    local _, fields = unpack(item)
+    lines[i] = fields[#fields]
     bytes_left = bytes_left - #lines[i]
   end
   return lines

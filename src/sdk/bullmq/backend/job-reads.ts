@@ -136,8 +136,8 @@ export abstract class JobReadCalls extends QueueWideCalls {
     read: (queue: MeshQueue, job: TaskRef) => Promise<T>,
   ): Promise<T> {
     const jobId = String(id);
-    return this.calls.read(jobId, async (queue) => {
-      const job = queue.held.get(jobId)?.job ?? (await queue.findJob(jobId));
+    return this.calls.read(jobId, (queue) => {
+      const job = queue.held.get(jobId)?.job;
       return read(queue, job === undefined ? queue.jobRef(jobId) : queue.taskRef(job.task.id));
     });
   }
