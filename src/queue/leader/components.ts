@@ -118,7 +118,7 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     log,
     proposalTrigger,
     speculativeState,
-    predictor: new TransactionPredictor({ pending, gates }),
+    predictor: new TransactionPredictor({ pending, gates, table }),
     // These components decide which tasks may start.
     pending,
     gates,

@@ -111,7 +111,7 @@ export function pendingFromRedis(task: StoredPendingTask): PendingTask {
 /** A released task returns to its original position, and the released attempt does not count. */
 export function pendingFromRelease(
   { assignment }: RunningTask,
-  { reason, unstarted }: Release,
+  { reason, unstarted }: Pick<Release, "reason" | "unstarted">,
 ): PendingTask {
   // A resumed task costs its worker a read. Marking unstarted tasks would slow it, so it would return even more.
   const resumed = assignment.resumed === true || unstarted !== true;

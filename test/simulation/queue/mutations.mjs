@@ -137,8 +137,8 @@ export const MUTATIONS = {
   ],
   "a predicted task overtakes one that only Redis knows": [
     PREDICTOR,
-    "if (mayMakePending(transaction)) this.#recordUnpredicted(transaction);",
-    "",
+    "mayMakePending(transaction) && !this.#requeue(transaction)",
+    "false",
   ],
   "a probe outlives a write of its key": [
     KEYED,

@@ -1,6 +1,6 @@
 // Determines the results of the common transactions as they enter the log: plain and keyed additions, the ends of
-// attempts, and notices. Their callers need not wait for Redis, and an added task can be assigned in its own entry. Any
-// transaction whose result is not certain waits for Redis's verdict.
+// attempts, and notices. Their callers need not wait for Redis, and an added or requeued task can be assigned in its own
+// entry. Any transaction whose result is not certain waits for Redis's verdict.
 import { numberedTaskId } from "../../../contract/input/identifiers.js";
 import { CALL_ID_LENGTH } from "../../../contract/input/transaction-limits.js";
 import type { Command, LoggedTransaction, TransactCommand } from "../../../gen/mesh/v1/command.js";
@@ -10,10 +10,12 @@ import type { QueueGates } from "../../controls/queue-gates.js";
 import type { PendingSet } from "../../pending/pending-set.js";
 import type { ApplyOutcome } from "../../redis/apply/apply-outcome.js";
 import { mayMatchExisting, submissionsOf } from "../../state/definition-rules.js";
-import { taskSequence } from "../../state/committed-entry.js";
+import type { AssignmentTable } from "../../state/assignment-table.js";
+import { MAX_TASKS_PER_ENTRY, taskSequence } from "../../state/committed-entry.js";
 import { pendingFromDefinition, placeOfSubmission } from "../../task/pending-task.js";
 import { JobNumbers, type PlainAddition, plainAdditionOf } from "./job-numbers.js";
 import { type KeyedAddition, RecentWrites } from "./keyed-additions.js";
+import { requeueOf } from "./requeues.js";
 
 const APPLIED: TransactionResult = {
   applied: true,
@@ -50,6 +52,7 @@ interface Session {
 export interface TransactionPredictorParts {
   readonly pending: Pick<PendingSet, "add" | "hasListedTask">;
   readonly gates: Pick<QueueGates, "closedQueues">;
+  readonly table: Pick<AssignmentTable, "get">;
 }
 
 export class TransactionPredictor {
@@ -65,7 +68,7 @@ export class TransactionPredictor {
   readonly #uncertainQueues = new Map<string, number>();
   /** The pending tasks in memory reflect Redis up to this entry. */
   #loadedIndex = 0;
-  #entry = { index: 0, atMs: 0, submissions: 0, isUncertain: false };
+  #entry = { index: 0, atMs: 0, submissions: 0, requeues: 0, isUncertain: false };
 
   constructor(parts: TransactionPredictorParts) {
     this.#parts = parts;
@@ -78,7 +81,7 @@ export class TransactionPredictor {
 
   beginEntry(index: number, atMs: number): void {
     if (this.#entry.index === 0) this.#writes.recordUnknown(index - 1);
-    this.#entry = { index, atMs, submissions: 0, isUncertain: false };
+    this.#entry = { index, atMs, submissions: 0, requeues: 0, isUncertain: false };
   }
 
   /** Records commands of the entry other than transactions and assignments. */
@@ -93,6 +96,14 @@ export class TransactionPredictor {
         if (kind?.$case !== "promote") this.#numbers.forgetAll();
       }
     }
+  }
+
+  /** Whether a call only publishes notices and requeues tasks whose place is certain, so that it need close no queue. */
+  keepsOrder({ transactions }: TransactCommand): boolean {
+    return transactions.every(
+      (one) =>
+        isNotice(one) || (this.#knowsOrderOf(one.queue) && requeueOf(one, this.#parts.table)),
+    );
   }
 
   /**
@@ -123,7 +134,8 @@ export class TransactionPredictor {
         if (keyed) this.#writes.recordCounter(keyed, number, index);
         return this.#add(transaction, tasks, addition?.prefix, number);
       }
-      if (mayMakePending(transaction)) this.#recordUnpredicted(transaction);
+      if (mayMakePending(transaction) && !this.#requeue(transaction))
+        this.#recordUnpredicted(transaction);
       // Redis skips all but the ends of attempts if the call is from a copy of the session's process.
       if (!isNew && command.callIds !== undefined && transaction.ending === undefined)
         return undefined;
@@ -220,17 +232,22 @@ export class TransactionPredictor {
     return { ...APPLIED, number };
   }
 
-  #resultOf({
-    queue,
-    conditions,
-    ending,
-    changes,
-  }: LoggedTransaction): TransactionResult | undefined {
-    if (ending === undefined) {
-      // Other changes could have been rejected in an earlier try.
-      const isNotice = queue !== "" && changes.every(({ kind }) => kind?.$case === "publish");
-      return isNotice && conditions.length === 0 ? APPLIED : undefined;
-    }
+  /** Returns false if only Redis knows what the transaction makes pending. */
+  #requeue(transaction: LoggedTransaction): boolean {
+    const requeue = requeueOf(transaction, this.#parts.table);
+    if (requeue === undefined || !this.#knowsOrderOf(transaction.queue)) return false;
+    const { index, atMs } = this.#entry;
+    // Redis's tick may be higher, because it counts other changes too. The order is the same.
+    const tick = MAX_TASKS_PER_ENTRY + ++this.#entry.requeues;
+    const place = placeOfSubmission(requeue.rank, index, tick);
+    this.#parts.pending.add({ ...requeue.task, place, runAtMs: atMs }, index);
+    return true;
+  }
+
+  #resultOf(transaction: LoggedTransaction): TransactionResult | undefined {
+    const { queue, ending, changes } = transaction;
+    // Other changes could have been rejected in an earlier try.
+    if (ending === undefined) return isNotice(transaction) ? APPLIED : undefined;
     if (ending.value.fence === 0) return undefined;
     const reports = [];
     let mayHaveExited = false;
@@ -283,6 +300,11 @@ function onlySubmits({ conditions, ending, changes }: LoggedTransaction): boolea
   );
 }
 
+function isNotice({ queue, conditions, ending, changes }: LoggedTransaction): boolean {
+  const isUnconditional = queue !== "" && conditions.length === 0 && ending === undefined;
+  return isUnconditional && changes.every(({ kind }) => kind?.$case === "publish");
+}
+
 function holdsWithBacklog({ negated, kind }: Condition): boolean {
   return !negated && kind?.$case === "anyTask" && kind.value.states.includes(TaskState.PENDING);
 }
@@ -291,6 +313,7 @@ function holdsWithBacklog({ negated, kind }: Condition): boolean {
 function mayMakePending({ ending, changes }: LoggedTransaction): boolean {
   if (ending === undefined)
     return changes.some((change) => contains(change, "submit", "edit", "cancel", "delete", "trim"));
+  if (ending.value.fence === 0) return false;
   if (ending.$case === "release" || ending.value.outcome?.$case === "retry") return true;
   return changes.some((change) => contains(change, "submit", "edit", "cancel"));
 }

@@ -121,13 +121,16 @@ export class TransactionQueue {
     const blockedSessions = new Set<string>();
     for (const { value: call, waiting } of this.#waiting) {
       if (blockedSessions.has(call.command.session)) continue;
-      if (!this.#mayEnter(call, entry, isAfterAssignments)) {
+      let { closedQueues } = call.footprint;
+      if (closedQueues.size > 0 && this.#parts.predictor.keepsOrder(call.command))
+        closedQueues = new Set();
+      if (!this.#mayEnter(call.command, closedQueues, entry, isAfterAssignments)) {
         call.wasBlocked = true;
         blockedSessions.add(call.command.session);
         continue;
       }
       if (!fits(call, entry)) break;
-      const { submissions, items, bytes, closedQueues } = call.footprint;
+      const { submissions, items, bytes } = call.footprint;
       entry.submissions += submissions;
       entry.items += items;
       entry.bytes += bytes;
@@ -230,11 +233,12 @@ export class TransactionQueue {
   }
 
   #mayEnter(
-    { footprint, command }: TransactionCall,
+    command: TransactCommand,
+    closedQueues: ReadonlySet<string>,
     entry: EntryTransactions,
     isAfterAssignments: boolean,
   ): boolean {
-    for (const queue of footprint.closedQueues) {
+    for (const queue of closedQueues) {
       const isClosedEarlier =
         this.#parts.gates.closedQueues.has(queue) &&
         this.#closing.get(entry.index)?.has(queue) !== true;

@@ -133,7 +133,7 @@ async function costOf(work: (index: number) => Promise<unknown>): Promise<object
   );
 }
 
-test("a call for one job takes one round trip, and one entry if it writes", async () => {
+test("a call for one job takes one entry if it writes, and reads first only to change data", async () => {
   const queue = (await openAtFollower("single")).queue();
   const jobs = await queue.addBulk(
     Array.from({ length: REPETITIONS }, (_, index) => ({
@@ -146,9 +146,30 @@ test("a call for one job takes one round trip, and one entry if it writes", asyn
   const write = { transact: 1, entries: 1 };
 
   expect(await costOf((n) => queue.getJobLogs(jobs[n].id ?? ""))).toEqual({ queryQueue: 1 });
-  expect(await costOf((n) => jobs[n].updateData(n))).toEqual(write);
+  expect(await costOf((n) => jobs[n].getChildrenValues())).toEqual({ queryQueue: 1 });
+  expect(await costOf((n) => jobs[n].updateData(n))).toEqual({ ...write, queryQueue: 1 });
   expect(await costOf((n) => jobs[n].changePriority({ priority: 2 }))).toEqual(write);
   expect(await costOf(() => queue.add("job", {}, { jobId: "own-0" }))).toEqual(write);
+});
+
+test("an attempt that is retried takes one entry, like one that completes", async () => {
+  const app = await openAtFollower("retried");
+  const [jobs, attempts] = [10, 5];
+  const added = await app
+    .queue()
+    .addBulk(Array.from({ length: jobs }, () => ({ name: "job", data: {}, opts: { attempts } })));
+  const started: unknown[] = [];
+
+  const entries = await entriesPerJob(async () => {
+    const worker = app.worker(({ id, attemptsMade }) => {
+      started.push(id);
+      return attemptsMade + 1 < attempts ? Promise.reject(new Error("again")) : Promise.resolve();
+    });
+    while (started.length < jobs * attempts) await completion(worker);
+  }, jobs * attempts);
+
+  expect(entries).toBeLessThan(1.3);
+  expect(started).toEqual(Array.from({ length: attempts }, () => added.map(({ id }) => id)).flat());
 });
 
 test("pause and resume each take one call and one entry, which holds their event", async () => {

@@ -4,13 +4,13 @@ import { describe, expect, test } from "vitest";
 import { numberedTaskId } from "../../../../src/contract/input/identifiers.js";
 import type { Command, LoggedTransaction } from "../../../../src/gen/mesh/v1/command.js";
 import { KeyScope, type TaskDefinition, TaskState } from "../../../../src/gen/mesh/v1/task.js";
-import type { Change, SubmitChange } from "../../../../src/gen/mesh/v1/transaction.js";
+import type { Change, EditChange, SubmitChange } from "../../../../src/gen/mesh/v1/transaction.js";
 import { keyedAdditionOf } from "../../../../src/queue/leader/scheduler/keyed-additions.js";
 import { TransactionPredictor } from "../../../../src/queue/leader/scheduler/transaction-predictor.js";
 import type { ApplyOutcome } from "../../../../src/queue/redis/apply/apply-outcome.js";
 import { taskSequence } from "../../../../src/queue/state/committed-entry.js";
 import type { PendingTask } from "../../../../src/queue/task/pending-task.js";
-import { NOW_MS, taskDefinition } from "../../../support/queue-fixtures.js";
+import { NOW_MS, runningTask, taskDefinition } from "../../../support/queue-fixtures.js";
 import { changes, childOf, conditions, idOf } from "../../../support/transactions.js";
 
 type Fields = Partial<LoggedTransaction>;
@@ -50,6 +50,8 @@ const REPORT: Change = {
 };
 const REPORT_BACKLOG = changes.branch([HAS_BACKLOG], [REPORT]);
 
+const RUNNING = runningTask(idOf(1), 1, { place: "1" });
+
 /** A new leader, after another session has added job 1. */
 class Leader {
   readonly pending: PendingTask[] = [];
@@ -61,6 +63,7 @@ class Leader {
   readonly predictor = new TransactionPredictor({
     pending: { add: (task) => void this.pending.push(task), hasListedTask: () => this.hasBacklog },
     gates: this,
+    table: new Map([[RUNNING.assignment.taskId, RUNNING]]),
   });
 
   constructor() {
@@ -226,6 +229,41 @@ describe("a submission with its own ID", () => {
     leader.call([doing(submit()), doing(submit())]);
 
     expect(leader.pending.map(({ id }) => id)).toEqual([idOf(1)]);
+  });
+});
+
+describe("a failed attempt", () => {
+  const moving = (fields: Partial<EditChange> = {}, id = idOf(1)): Change =>
+    changes.edit(id, { rank: 3, placement: { kind: { $case: "front", value: false } }, ...fields });
+  const failing = (...list: Change[]): Fields => ({
+    ...ending("finish", { taskId: idOf(1), outcome: { $case: "retry" } }),
+    changes: list,
+  });
+
+  test("is pending in its own entry, behind the tasks that the entry adds", () => {
+    const leader = new Leader();
+    leader.call([failing(moving({ rank: 0 }), changes.publish("notice")), ADD]);
+
+    const [requeued, added] = leader.pending;
+    expect(requeued).toMatchObject({ id: idOf(1), attempts: 1, resumed: true });
+    expect(String(requeued.place) > String(added.place)).toBe(true);
+    expect(leader.predictor.needsOutcome).toBe(false);
+  });
+
+  test.for<[string, Fields | Fields[]]>([
+    ["it is not placed", failing()],
+    ["it keeps its rank", failing(moving({ rank: undefined }))],
+    ["it is delayed", failing(moving({ placement: { kind: { $case: "runAtMs", value: 1 } } }))],
+    ["it gets new data", failing(moving({ data: "1" }))],
+    ["it leaves its parent", failing(moving({ detaches: true }))],
+    ["another task is placed instead", failing(moving({}, idOf(2)))],
+    ["another task is deleted", failing(moving(), changes.delete(idOf(2)))],
+    ["only Redis knows an earlier change", [doing(EDIT), failing(moving())]],
+  ])("is pending only after Redis's report if %s", ([, transactions]) => {
+    const leader = new Leader();
+    leader.call(transactions);
+
+    expect([leader.pending, leader.predictor.needsOutcome]).toEqual([[], true]);
   });
 });
 

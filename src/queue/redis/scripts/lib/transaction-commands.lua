@@ -490,7 +490,6 @@ local function apply_transaction(
     end
     transitions[ending[COMMAND.KIND]](entry, ending)
     if tasks[id][STATUS] == PENDING then report(entry, OUTCOME.PROMOTED, id) end
-    if tasks[id][STATUS] == SCHEDULED then report(entry, OUTCOME.WAKE_TIMES, tasks[id][RUN_AT]) end
   elseif queue == "" then
     return TRANSACTION_RESULT { VERDICT = VERDICT.REJECTED }
   elseif skip_verdict then
@@ -512,6 +511,9 @@ local function apply_transaction(
     end
   end
   apply_all(own_changes)
+  -- The changes may have placed a failed task, which then needs no promotion.
+  local ended = ending and tasks[ending[COMMAND.ITEMS][1 + FENCED_ITEM.ID]]
+  if ended and ended[STATUS] == SCHEDULED then report(entry, OUTCOME.WAKE_TIMES, ended[RUN_AT]) end
   return TRANSACTION_RESULT {
     VERDICT = VERDICT.APPLIED,
     VALUE = ending and 0 or number,
