@@ -22,7 +22,11 @@ export function createSelfWatch(
   recordMemberChanges(nodeEventLog, consensus);
   recordLinkChanges(nodeEventLog, consensus);
   const sources = { description, agent, stalls, silentMs, totals };
-  return new SelfWatch(nodeEventLog, () => buildNodeStatus(consensus, sources));
+  return new SelfWatch(
+    nodeEventLog,
+    () => buildNodeStatus(consensus, sources),
+    () => consensus.raft.lastIndex,
+  );
 }
 
 interface StatusSources {

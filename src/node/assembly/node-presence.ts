@@ -8,6 +8,7 @@ import { grpcDialer } from "../../worker/presence/grpc-dialer.js";
 import { PresenceStreams } from "../../worker/presence/presence-streams.js";
 import { HEALTHY_MS, WITNESS_CONTACT_MS } from "../../worker/presence/timing.js";
 import { Witness } from "../presence/witness.js";
+import type { WorkerRest } from "../presence/worker-rest.js";
 import type { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import type { Consensus } from "./node-consensus.js";
 import { advertisedAddress, type NodeParts } from "./node-parts.js";
@@ -40,6 +41,7 @@ export function startCrashDetection(
   { config, id, clocks }: NodeParts,
   { raft, machine, leadership, sessions, addressOf, peerCredentials, caller }: Consensus,
   agent: WorkerAgent,
+  rest: WorkerRest,
 ): () => void {
   if (!config.worker.fastTakeover) return () => undefined;
   const memberIds = (): string[] => members(raft).map((member) => member.id);
@@ -50,6 +52,7 @@ export function startCrashDetection(
       addresses: () => memberIds().flatMap((peer) => (peer === id ? [] : (addressOf(peer) ?? []))),
       dial: grpcDialer(peerCredentials, [identityInterceptor(caller)]),
       monotonicMs,
+      isNeeded: () => !rest.isResting,
       onUncovered: () => agent.disconnected(),
     });
   const startDetector = (leader: QueueLeader): (() => void) => {
@@ -82,6 +85,7 @@ export function startCrashDetection(
   };
   let streams: PresenceStreams | undefined;
   let stopDetector: (() => void) | undefined;
+  rest.onWake(() => void streams?.wake());
   const unsubscribe = leadership.onChange(() => {
     // Before there is a leader this node has no tasks, and its peers may not be listening.
     if (leadership.leadership().kind !== "unknown") streams ??= openStreams();

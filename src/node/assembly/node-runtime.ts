@@ -24,6 +24,7 @@ import {
   createAgent,
   createDrain,
   createLeaderLink,
+  createRest,
   createStallWatch,
 } from "./node-worker.js";
 import { type NodeParts, advertisedAddress } from "./node-parts.js";
@@ -72,10 +73,11 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
   const feed = new TaskFeed();
   const { events, reads } = createReads(consensus, feed);
   const access = handlerAccess(reads, () => server);
-  const agent = createAgent(parts, machine, stalls, reporter.recordLeaseChange, access);
+  const rest = createRest(parts, machine);
+  const agent = createAgent(parts, machine, { stalls, rest }, reporter.recordLeaseChange, access);
   const membershipReconciler = new MembershipReconciler(consensus);
   const stage: NodeStage = { isUp: false, isDraining: false, isStopping: false };
-  const link = createLeaderLink(parts, consensus, agent, () => ({
+  const link = createLeaderLink(parts, consensus, { agent, rest }, () => ({
     draining: stage.isDraining,
     ...stalls.counts(),
   }));
@@ -84,15 +86,12 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     health.update();
     link.resendHello();
   });
-  const externalWorkers = createExternalWorkers(parts, consensus);
   const health = createHealth(consensus, stage);
   onPossibleLeaderChange(parts, consensus, () => {
     health.update();
     link.follow();
-    externalWorkers.follow();
-    externalWorkers.announceAddresses();
-    externalWorkers.setSidelined(fitness.monitor.sidelinedBy);
   });
+  const externalWorkers = createExternalWorkers(parts, consensus);
   leadership.onChange(() => membershipReconciler.check());
   redis.onConnected(() => leadership.leader?.redisConnected());
   followLog(parts, consensus, { agent, externalWorkers, feed, drain });
@@ -111,7 +110,7 @@ export async function runNode(parts: NodeParts): Promise<RunningNode> {
     },
   );
   const probes = createProbes(parts, consensus, server.clients);
-  const stopCrashDetection = startCrashDetection(parts, consensus, agent);
+  const stopCrashDetection = startCrashDetection(parts, consensus, agent, rest);
   exitOnTakeover(parts, stage);
   raft.start();
   stage.isUp = true;
@@ -278,13 +277,12 @@ async function shutDown(
 // Wires up the relay for external workers, which pairs each worker's stream with one to the leader.
 
 /** Creates the backend to which the node's server passes worker streams. */
-function createExternalWorkers(
-  { config, id, meshId, port, redis, keyring, spans, logger }: NodeParts,
-  { machine, raft, leadership, sessions, addressOf, peerCredentials, caller }: Consensus,
-): ExternalWorkers {
+function createExternalWorkers(parts: NodeParts, consensus: Consensus): ExternalWorkers {
+  const { config, id, meshId, port, redis, keyring, spans, logger } = parts;
+  const { machine, raft, leadership, sessions, addressOf, peerCredentials, caller } = consensus;
   const address = advertisedAddress(config, port);
   const stream = new SharedAttachStream();
-  return new ExternalWorkers({
+  const workers = new ExternalWorkers({
     ...{ nodeId: id, address, meshId, machine, keyring, logger },
     leaseMs: shortLeaseMs(config.worker),
     longLeaseMs: longLeaseMs(config.worker),
@@ -306,4 +304,10 @@ function createExternalWorkers(
         stream,
       }),
   });
+  onPossibleLeaderChange(parts, consensus, () => {
+    workers.follow();
+    workers.announceAddresses();
+    workers.setSidelined(consensus.fitness.monitor.sidelinedBy);
+  });
+  return workers;
 }

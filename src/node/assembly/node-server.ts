@@ -289,8 +289,13 @@ function raftService(node: Consensus): ServiceBinding {
     onFitness: (peer, report) => {
       if (!incarnations.isReplaced(peer)) node.fitness.monitor.receive(peer.nodeId, report);
     },
-    receive: (messages, sender) =>
-      raft.receive(incarnations.filterMessages(sender, decodeAndValidateExchange(messages))),
+    receive: (messages, sender) => {
+      const accepted = incarnations.filterMessages(sender, decodeAndValidateExchange(messages));
+      const from = accepted[0]?.from;
+      if (from !== undefined)
+        node.leadership.leader?.workers.recordRaftMessage(from, performance.now());
+      raft.receive(accepted);
+    },
     log: node.logger,
   });
   return { definition: RaftServiceService, implementation };

@@ -1,5 +1,6 @@
 // Wires up a node's worker: its handlers, the agent that runs them under a lease, the stream to the leader, and
 // draining.
+import { VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { hasOrderedKey, MAX_PREFETCH } from "../../contract/worker-protocol.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
@@ -8,11 +9,13 @@ import type { DrainTable } from "../../queue/state/drain-table.js";
 import { SUPPORTED_VERSION } from "../../queue/state/mesh-version.js";
 import type { QueueMachine } from "../../queue/state/queue-machine.js";
 import type { MeshAccess } from "../../worker/agent/handler-calls.js";
+import { keepaliveIntervalMs } from "../../worker/agent/lease.js";
 import { StallWatch } from "../../worker/agent/stall-watch.js";
 import { WorkerAgent } from "../../worker/agent/worker-agent.js";
 import type { TaskAssignment } from "../../worker/attempts/executor/attempt.js";
 import type { FailedResult } from "../../worker/attempts/executor/executor.js";
 import type { LogLine } from "../../worker/attempts/log-line.js";
+import { WorkerRest } from "../presence/worker-rest.js";
 import { SharedAttachStream } from "../relay/shared-attach-stream.js";
 import { LeaderLink } from "../relay/leader-link.js";
 import type { Consensus } from "./node-consensus.js";
@@ -25,7 +28,7 @@ import { AssignmentLog } from "../tracing/assignment-log.js";
 export function createAgent(
   parts: NodeParts,
   machine: QueueMachine,
-  stalls: StallWatch,
+  { stalls, rest }: { readonly stalls: StallWatch; readonly rest: WorkerRest },
   onLeaseChange: EventReporter["recordLeaseChange"],
   access: MeshAccess,
 ): WorkerAgent {
@@ -61,11 +64,29 @@ export function createAgent(
     onLease: (remainingMs) => host?.setLease(remainingMs),
     onLeaseChange,
     onAccepted: logAssignments(parts, machine),
+    paceRequest: () => rest.paceRequest(),
     checkForStall: () => stalls.check(),
     logger: parts.logger,
   });
   stalls.onStall(longLeaseMs(config.worker), () => agent.stalled());
+  rest.onWake(() => agent.renewLease());
   return agent;
+}
+
+export function createRest({ id, config, host }: NodeParts, machine: QueueMachine): WorkerRest {
+  const { tickMs, heartbeatTicks } = config.raft;
+  // The leader watches a resting node through its responses to idle heartbeats.
+  const isWatched = 2 * heartbeatTicks * tickMs <= keepaliveIntervalMs(longLeaseMs(config.worker));
+  const rest = new WorkerRest({
+    // A user's handler could crash the process before its witnesses are back. An earlier release would take a
+    // resting node for a silent one.
+    mayRest: () => host === undefined && isWatched && machine.version.active >= VERSION_9,
+    monotonicMs: () => performance.now(),
+  });
+  machine.onApplied(() => {
+    if (machine.table.busySlotsOf(id) > 0) rest.markBusy();
+  });
+  return rest;
 }
 
 /** Returns the agent's hook. Adds no listener if the lines would be discarded. */
@@ -94,11 +115,15 @@ export function createLeaderLink(
     keys,
   }: NodeParts,
   { leadership, sessions, peerCredentials, caller, fitness }: Consensus,
-  agent: WorkerAgent,
+  { agent, rest }: { readonly agent: WorkerAgent; readonly rest: WorkerRest },
   state: () => Pick<WorkerHello, "draining" | "stalls" | "longestStallMs">,
 ): LeaderLink {
   const link = new LeaderLink({
-    agent,
+    agent: {
+      attached: (channel) => agent.attached(channel),
+      detached: (channel) => agent.detached(channel),
+      leaseGranted: (grant) => agent.leaseGranted(rest.handleGrant(grant)),
+    },
     sessions,
     // A node applies only what is on its disk. It would hold a lease on tasks that it never learns of.
     leadership: () =>

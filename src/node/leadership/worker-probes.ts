@@ -12,6 +12,7 @@ import type {
   WorkerDirectory,
 } from "../../queue/leader/scheduler/worker-directory.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
+import { repeat, type StopRepeating } from "../../platform/timers/repeat.js";
 
 /** Fractions of the lease without a keepalive after which a node is probed, and its lease revoked. */
 const SUSPECT_AFTER_LEASES = 0.7;
@@ -19,8 +20,7 @@ const REVOKE_AFTER_LEASES = 0.85;
 /** Probe timeouts as fractions of the lease, for direct and relayed probes. */
 const DIRECT_TIMEOUT_LEASES = 0.15;
 const RELAYED_TIMEOUT_LEASES = 0.4;
-/** Minimum interval between checks, as a fraction of the lease. */
-const MIN_CHECK_INTERVAL_LEASES = 0.05;
+const CHECK_INTERVAL_MS = 50;
 /** Number of peers that probe a node that the leader cannot reach. */
 const RELAY_COUNT = 3;
 /** Maximum number of nodes probed concurrently. */
@@ -63,7 +63,7 @@ export interface WorkerProbesOptions {
 
 export class WorkerProbes {
   readonly #options: WorkerProbesOptions;
-  #timer: NodeJS.Timeout | undefined;
+  readonly #stopChecking: StopRepeating;
   /** Nodes with a probe in flight. */
   readonly #probing = new Set<string>();
   readonly #notBeforeMs = new Map<string, number>();
@@ -72,12 +72,12 @@ export class WorkerProbes {
 
   constructor(options: WorkerProbesOptions) {
     this.#options = options;
-    this.#scheduleCheck();
+    this.#stopChecking = repeat(() => this.check(), CHECK_INTERVAL_MS);
   }
 
   /** Stops probing. Responses in flight are still handled. */
   stop(): void {
-    clearTimeout(this.#timer);
+    this.#stopChecking();
   }
 
   /** Probes every node that has been silent for too long. */
@@ -102,24 +102,6 @@ export class WorkerProbes {
     }
   }
 
-  #scheduleCheck(): void {
-    this.#timer = setTimeout(() => {
-      this.check();
-      this.#scheduleCheck();
-    }, this.#nextCheckInLeases() * this.#options.leaseMs);
-  }
-
-  /** The fraction of the lease before any node can become due for a probe. */
-  #nextCheckInLeases(): number {
-    // If this node becomes the leader meanwhile, silence is counted from that moment.
-    let leases = SUSPECT_AFTER_LEASES / 2;
-    for (const worker of this.#options.leader()?.workers.all() ?? []) {
-      if (this.#canProbe(worker))
-        leases = Math.min(leases, this.#suspectAfterLeases() - this.#silenceInLeases(worker));
-    }
-    return Math.max(MIN_CHECK_INTERVAL_LEASES, leases);
-  }
-
   /** An external worker has no port to probe. Its lease expires, or it attaches through another node. */
   #canProbe({ id }: AttachedWorker): boolean {
     return id !== this.#options.nodeId && !isExternalWorker(id);
@@ -140,9 +122,12 @@ export class WorkerProbes {
     return SUSPECT_AFTER_LEASES + Math.min(slackMs?.() ?? 0, longLeaseMs - leaseMs) / leaseMs;
   }
 
-  /** Time since the last grant, as a multiple of the lease. */
-  #silenceInLeases({ lastGrantMs }: AttachedWorker): number {
-    return (this.#options.monotonicMs() - lastGrantMs) / this.#options.leaseMs;
+  #silenceInLeases({ idleUntilMs, lastGrantMs }: AttachedWorker): number {
+    return this.#leasesSince(idleUntilMs ?? lastGrantMs);
+  }
+
+  #leasesSince(atMs: number): number {
+    return (this.#options.monotonicMs() - atMs) / this.#options.leaseMs;
   }
 
   async #probeWorker(leader: ProbingLeader, worker: AttachedWorker): Promise<void> {
@@ -176,7 +161,8 @@ export class WorkerProbes {
     const { meshId, term, lastIndex, leaseMs, longLeaseMs = leaseMs } = this.#options;
     const beforeLastShortLease = longLeaseMs / leaseMs - 1;
     const mayRenew =
-      this.#silenceInLeases(worker) < beforeLastShortLease + (direct ? REVOKE_AFTER_LEASES : 0);
+      this.#leasesSince(worker.lastGrantMs) <
+      beforeLastShortLease + (direct ? REVOKE_AFTER_LEASES : 0);
     const revocation = mayRenew ? undefined : { term: term(), index: lastIndex() };
     const { startedAtMs } = worker.hello;
     return { meshId, nodeId: worker.id, direct, revocation, startedAtMs };

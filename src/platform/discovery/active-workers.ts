@@ -1,5 +1,6 @@
 // Maintains `workers:active`, the live nodes of the default mesh, for people who use redis-cli.
 // taskmesh never reads it. It outlives the last node by the TTL of a record.
+import { repeat, type StopRepeating } from "../timers/repeat.js";
 import type { RedisConnection } from "../redis/connection.js";
 import { isEvictionNear } from "../redis/eviction.js";
 import type { RegistryView } from "./registry-watch.js";
@@ -29,7 +30,7 @@ export class ActiveWorkers {
   readonly #options: ActiveWorkersOptions;
   readonly #writeInBackground = (): void => void this.#write().catch(ignoreFailure);
   readonly #unwatch: () => void;
-  readonly #timer: NodeJS.Timeout;
+  readonly #stopWriting: StopRepeating;
   /** In a cluster, the key is not in the mesh's slot. */
   #shard: RedisConnection | undefined;
   #lacksTtl = false;
@@ -37,13 +38,13 @@ export class ActiveWorkers {
   constructor(options: ActiveWorkersOptions) {
     this.#options = options;
     this.#unwatch = options.registry.onChange(this.#writeInBackground);
-    this.#timer = setInterval(this.#writeInBackground, options.ttlMs / 2);
+    this.#stopWriting = repeat(this.#writeInBackground, options.ttlMs / 2);
   }
 
   /** Call it before the registry's connection is closed. */
   stop(): void {
     this.#unwatch();
-    clearInterval(this.#timer);
+    this.#stopWriting();
     const { redis, ttlMs } = this.#options;
     if (this.#lacksTtl) (this.#shard ?? redis).client.pexpire(KEY, ttlMs).catch(ignoreFailure);
     this.#shard?.close();

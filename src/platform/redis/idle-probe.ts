@@ -2,6 +2,7 @@
 // subscriber would otherwise wait forever, or until the server's next retransmission.
 import type { Redis } from "ioredis";
 import { closeAfterOutage } from "../network/outage-watch.js";
+import { repeat } from "../timers/repeat.js";
 
 /** With the default command timeout, a connection is replaced before retransmissions back off beyond 3 s. */
 const PROBE_EVERY_MS = 2_000;
@@ -17,7 +18,7 @@ export function probeWhenIdle(client: Redis, everyMs = PROBE_EVERY_MS): () => vo
     isPinging = false;
     ({ bytesRead } = client.stream);
   };
-  const timer = setInterval(() => {
+  return repeat(() => {
     if (client.status !== "ready") return;
     const isIdle = client.stream.bytesRead === bytesRead;
     ({ bytesRead } = client.stream);
@@ -26,6 +27,5 @@ export function probeWhenIdle(client: Redis, everyMs = PROBE_EVERY_MS): () => vo
     if (isPinging) void closeAfterOutage(client.stream);
     else client.ping().then(finishPing, finishPing);
     isPinging = true;
-  }, everyMs).unref();
-  return () => clearInterval(timer);
+  }, everyMs);
 }

@@ -8,27 +8,31 @@ export type StopRepeating = () => void;
 
 interface Job {
   readonly run: () => void;
-  readonly intervalMs: number;
-  ranAtMs: number;
+  /** The interval, in beats of the shared timer. */
+  readonly beats: number;
 }
 
 const sharedJobs = new Set<Job>();
 let sharedTimer: NodeJS.Timeout | undefined;
 let isSharing = false;
+let lastBeat = 0;
 
 /** Makes later calls of `repeat` share a timer. A process without Raft would only wake up more often. */
 export function shareWakeUps(): void {
   isSharing = true;
 }
 
-/** Like `setInterval`, but a run on the shared timer may be up to 25 ms early or late. */
+/** Like `setInterval`, but the first run on the shared timer may come at any time within the interval. */
 export function repeat(run: () => void, intervalMs: number): StopRepeating {
   if (!isSharing || intervalMs % SHARED_INTERVAL_MS !== 0) {
     const timer = setInterval(run, intervalMs);
     return () => clearInterval(timer);
   }
-  const job: Job = { run, intervalMs, ranAtMs: performance.now() };
-  if (sharedJobs.size === 0) sharedTimer = setInterval(runDueJobs, SHARED_INTERVAL_MS);
+  const job: Job = { run, beats: intervalMs / SHARED_INTERVAL_MS };
+  if (sharedJobs.size === 0) {
+    lastBeat = currentBeat();
+    sharedTimer = setInterval(runDueJobs, SHARED_INTERVAL_MS);
+  }
   sharedJobs.add(job);
   return () => {
     sharedJobs.delete(job);
@@ -36,14 +40,17 @@ export function repeat(run: () => void, intervalMs: number): StopRepeating {
   };
 }
 
-/** Compares times instead of counting calls, so that the delays of a busy process do not add up. */
+/** Derived from the time instead of the calls, so that the delays of a busy process do not add up. */
+function currentBeat(): number {
+  return Math.round(performance.now() / SHARED_INTERVAL_MS);
+}
+
+/** Jobs run at the multiples of their intervals, so that their messages and the replies share wake-ups too. */
 function runDueJobs(): void {
-  const nowMs = performance.now();
-  for (const job of sharedJobs) {
-    if (nowMs - job.ranAtMs < job.intervalMs - SHARED_INTERVAL_MS / 2) continue;
-    job.ranAtMs = nowMs;
-    job.run();
-  }
+  const previous = lastBeat;
+  lastBeat = Math.max(previous + 1, currentBeat());
+  for (const { run, beats } of sharedJobs)
+    if (Math.floor(lastBeat / beats) > Math.floor(previous / beats)) run();
 }
 
 const commonTimers = new Map<

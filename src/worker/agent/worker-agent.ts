@@ -511,7 +511,7 @@ export interface WorkerAgentOptions extends DefinitionSources, Pick<TimedLeaseOp
   /** Whether the application has never seen an attempt. It is then handed back without a trace, whatever the reason. */
   readonly isUnstarted?: ((attempt: Pick<TaskReport, "taskId" | "fence">) => boolean) | undefined;
   /** Asks the leader for fewer keepalives. Default: it never does. */
-  readonly paceRequest?: () => Pick<WorkerKeepalive, "steady"> | undefined;
+  readonly paceRequest?: () => Pick<WorkerKeepalive, "idle" | "steady"> | undefined;
   /** Calls `stalled()` immediately if the event loop has just stalled. */
   readonly checkForStall: () => void;
   /** Decrypts definitions. Default: they are assumed to be unencrypted. */

@@ -30,9 +30,11 @@ const STATUS_RESEND_MS = 5_000;
 export class SelfWatch {
   readonly #nodeEventLog: NodeEventLog;
   readonly #readStatus: () => NodeStanding;
+  readonly #lastIndex: () => number;
   readonly #closing = new AbortController();
 
-  constructor(nodeEventLog: NodeEventLog, status: () => NodeStanding) {
+  constructor(nodeEventLog: NodeEventLog, status: () => NodeStanding, lastIndex: () => number) {
+    this.#lastIndex = lastIndex;
     this.#nodeEventLog = nodeEventLog;
     this.#readStatus = status;
   }
@@ -61,6 +63,8 @@ export class SelfWatch {
     let after = request.process === process ? request.after : 0;
     let lastSent: Uint8Array = new Uint8Array();
     let [lastSentAtMs, statusSentAtMs] = [Number.NEGATIVE_INFINITY, Number.NEGATIVE_INFINITY];
+    const isHeartbeatDue = (): boolean =>
+      performance.now() - lastSentAtMs >= HEARTBEAT_INTERVAL_MS - POLL_INTERVAL_MS / 2;
     while (!stopSignal.aborted) {
       const status = this.#readStatus();
       const content = NodeStanding.encode(withoutTimes(status)).finish();
@@ -70,7 +74,7 @@ export class SelfWatch {
         events.length > 0 ||
         Buffer.compare(content, lastSent) !== 0 ||
         nowMs - statusSentAtMs >= STATUS_RESEND_MS;
-      if (hasUpdate || nowMs - lastSentAtMs >= HEARTBEAT_INTERVAL_MS - POLL_INTERVAL_MS / 2) {
+      if (hasUpdate || isHeartbeatDue()) {
         after = events.at(-1)?.sequence ?? after;
         lastSent = content;
         lastSentAtMs = nowMs;
@@ -83,7 +87,15 @@ export class SelfWatch {
           nowMs: sentAtMs,
         };
       }
-      await nextPoll();
+      // Without an entry or an event, little can have changed, and it can wait for the heartbeat.
+      const isQuiet = (): boolean =>
+        !stopSignal.aborted &&
+        !hasUpdate &&
+        this.#lastIndex() === status.log?.last &&
+        this.#nodeEventLog.after(after).length === 0 &&
+        !isHeartbeatDue();
+      do await nextPoll();
+      while (isQuiet());
     }
   }
 

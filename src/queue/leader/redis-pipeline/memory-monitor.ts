@@ -1,5 +1,6 @@
 // Tracks how full Redis is. Committed entries are applied even above maxmemory, because the entries that free
 // memory come later in the log. The limit is enforced on new submissions instead, before they enter the log.
+import { repeat, type StopRepeating } from "../../../platform/timers/repeat.js";
 import type { RedisMemory } from "../../redis/memory.js";
 import type { TaskReader } from "../../redis/reader.js";
 import type { MeteredLog } from "../scheduler/metered-log.js";
@@ -22,7 +23,7 @@ export class MemoryMonitor {
   /** The log's `appliedBytes` that `#latest` includes. */
   #measuredBytes = 0;
   #isReading = false;
-  #timer: NodeJS.Timeout | undefined;
+  #stopRefreshing: StopRepeating | undefined;
 
   constructor(reader: Pick<TaskReader, "memory">, log: LogBytes) {
     this.#reader = reader;
@@ -68,12 +69,12 @@ export class MemoryMonitor {
   }
 
   start(): void {
-    this.#timer = setInterval(() => void this.#refresh(), REFRESH_INTERVAL_MS);
+    this.#stopRefreshing = repeat(() => void this.#refresh(), REFRESH_INTERVAL_MS);
     void this.#refresh();
   }
 
   stop(): void {
-    clearInterval(this.#timer);
+    this.#stopRefreshing?.();
   }
 
   /** Call after Redis has applied entries. */

@@ -1,6 +1,7 @@
 // Keeps finished tasks within their age, count and size limits. It checks periodically and proposes removals, a
 // limited number per entry. A size limit is converted to a finish time before it is proposed, so applying the
 // log never depends on a measurement.
+import { repeat, type StopRepeating } from "../../../platform/timers/repeat.js";
 import type { QueueControls } from "../../../gen/mesh/v1/queue.js";
 import type { ExpireCommand, ExpireRule } from "../../../gen/mesh/v1/command.js";
 import { TaskStatus } from "../../../gen/mesh/v1/task.js";
@@ -90,7 +91,7 @@ export interface DeadLetterEviction {
 export class Retention {
   eviction: DeadLetterEviction | undefined;
   readonly #parts: RetentionParts;
-  #timer: NodeJS.Timeout | undefined;
+  #stopChecking: StopRepeating | undefined;
   /** Index of the removal that Redis has not applied yet. */
   #proposedIndex = 0;
   #redisIndex = 0;
@@ -112,7 +113,7 @@ export class Retention {
   }
 
   start(): void {
-    this.#timer = setInterval(() => {
+    this.#stopChecking = repeat(() => {
       this.#overrides.tick(this.#parts.now(), this.#redisIndex);
       void this.#measure();
       void this.#check();
@@ -121,7 +122,7 @@ export class Retention {
 
   stop(): void {
     this.#stopped = true;
-    clearInterval(this.#timer);
+    this.#stopChecking?.();
   }
 
   /** Records that Redis has applied the log up to `index`. If that includes a removal, checks for more. */

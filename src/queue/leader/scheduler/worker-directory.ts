@@ -67,7 +67,7 @@ export interface AttachedWorker extends Candidate {
   reachability: Reachability;
   /** The leader's monotonic time at the latest lease grant or attach. */
   lastGrantMs: number;
-  /** While it pauses its keepalives, when the next one is due. */
+  /** While it pauses its keepalives, the time from which it counts as silent. */
   idleUntilMs?: number | undefined;
   /** Equal for external workers that can run the same tasks. */
   kind: string;
@@ -227,6 +227,13 @@ export class WorkerDirectory {
     const pace = this.#pace.paceOf(worker, keepalive);
     if (pace.idleMs !== undefined) worker.idleUntilMs = worker.lastGrantMs + pace.idleMs;
     return pace;
+  }
+
+  /** While a node rests, its Raft messages stand in for its keepalives, so its silence is noticed as quickly. */
+  recordRaftMessage(id: string, nowMs: number): void {
+    const worker = this.#workers.get(id);
+    if (worker?.idleUntilMs !== undefined && worker.hasNewTasks !== true)
+      worker.idleUntilMs = nowMs;
   }
 
   /** Records a probe result. A node that only peers can reach gets no work from this leader. */

@@ -82,7 +82,7 @@ function createHarness(options = {}) {
 
 describe("a leader with a silent node", () => {
   beforeEach(() => {
-    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+    vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
   });
   afterEach(() => {
     vi.useRealTimers();
@@ -92,6 +92,20 @@ describe("a leader with a silent node", () => {
     const { sentProbes, advance } = createHarness();
     await advance(3 * LEASE_MS, "n1");
     expect(sentProbes).toEqual([]);
+  });
+
+  test("probes a resting node only once its Raft messages stop", async () => {
+    const { workers, sentProbes, advance } = createHarness({ longLeaseMs: 30_000 });
+    workers.recordGrant("n2", 0, 30_000);
+    workers.setPace("n2", { idle: true });
+    for (let nowMs = 0; nowMs < 2_000; nowMs += 200) {
+      workers.recordRaftMessage("n2", nowMs);
+      await advance(200, "n2");
+    }
+    expect(sentProbes).toEqual([]);
+
+    await advance(0.6 * LEASE_MS, "n2");
+    expect(sentProbes[0]).toMatchObject({ at: "n2", request: { revocation: undefined } });
   });
 
   test("probes the node directly first, and revokes nothing if it responds", async () => {

@@ -34,7 +34,8 @@ test("the crash detector does not use a closed pool, which would drop its connec
     config: { worker: { fastTakeover: true } },
     clocks: { monotonicMs: () => performance.now() },
   };
-  onTestFinished(startCrashDetection(...([parts, consensus] as unknown as Arguments)));
+  const rest = { onWake: () => undefined };
+  onTestFinished(startCrashDetection(...([parts, consensus, {}, rest] as unknown as Arguments)));
   onTestFinished(() => void vi.restoreAllMocks());
 
   changeLeadership();

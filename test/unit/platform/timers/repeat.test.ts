@@ -42,3 +42,13 @@ test("after a stall, an overdue job runs at the first wake-up, and only once", (
   vi.advanceTimersByTime(100);
   expect(run).toHaveBeenCalledOnce();
 });
+
+test("jobs with the same interval run together, whenever they were added", () => {
+  const times: number[][] = [[], []];
+  timers.repeat(() => times[0]?.push(performance.now()), 250);
+  vi.advanceTimersByTime(100);
+  timers.repeat(() => times[1]?.push(performance.now()), 250);
+  vi.advanceTimersByTime(900);
+  expect(times[0]).toHaveLength(4);
+  expect(times[1]).toEqual(times[0]);
+});

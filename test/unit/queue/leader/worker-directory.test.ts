@@ -50,6 +50,22 @@ describe("an idle worker", () => {
     expect(slotsAt(idleWorker(), [3_000, 6_000, 6_001])).toEqual([4, 4, 0]);
   });
 
+  test("is a second late after its last Raft message, if it is a node", () => {
+    const directory = idleWorker();
+    directory.recordRaftMessage("n1", 200);
+    expect(slotsAt(directory, [1_200, 1_201])).toEqual([4, 0]);
+    directory.recordRaftMessage("n1", 1_300);
+    expect(slotsAt(directory, [1_300])).toEqual([4]);
+  });
+
+  test("cannot make up for a keepalive with Raft messages once it has a task", () => {
+    const directory = idleWorker();
+    directory.recordRaftMessage("n1", 200);
+    directory.adjustRunning("n1", 1);
+    directory.recordRaftMessage("n1", 1_000);
+    expect(slotsAt(directory, [1_200, 1_201])).toEqual([3, 0]);
+  });
+
   test("must respond within a second of an assignment, and cannot stay idle", () => {
     const directory = idleWorker();
 
