@@ -43,7 +43,7 @@ class OfferPool {
 
   /** Whether a node with a free slot can run such a task. */
   has(requirements: TaskRequirements): boolean {
-    return hasFreeSlot(this.#groupFor(requirements));
+    return hasFreeSlot(this.#groupFor(requirements).offers);
   }
 
   /** Takes a slot for a task. Requires `has(requirements)`. */
@@ -83,7 +83,7 @@ class OfferPool {
   }
 }
 
-function hasFreeSlot({ offers }: CandidateGroup): boolean {
+function hasFreeSlot(offers: SlotOffer[]): boolean {
   while (offers.at(-1)?.freeSlots === 0) offers.pop();
   return offers.length > 0;
 }
@@ -96,7 +96,8 @@ export class QueueOfferPools {
   /** Used for all queues if every worker serves every queue. */
   readonly #shared: OfferPool | undefined;
   readonly #byQueue = new Map<string, OfferPool>();
-  #freeSlots = 0;
+  /** Offers that may have a free slot. Full ones are removed lazily. */
+  readonly #open: SlotOffer[];
 
   /** @param offers each with a free slot */
   constructor(offers: readonly SlotOffer[], policy: BalancerPolicy) {
@@ -106,12 +107,11 @@ export class QueueOfferPools {
       ({ worker }) => worker.hello.queues.length === 0 && worker.foreignQueues === undefined,
     );
     if (isShared) this.#shared = new OfferPool(offers, policy);
-    for (const { freeSlots } of offers) this.#freeSlots += freeSlots;
+    this.#open = [...offers];
   }
 
-  /** Total free slots left in this turn. */
-  get freeSlots(): number {
-    return this.#freeSlots;
+  get hasFreeSlot(): boolean {
+    return hasFreeSlot(this.#open);
   }
 
   /** Whether a worker with a free slot can run such a task. */
@@ -121,16 +121,13 @@ export class QueueOfferPools {
 
   /** Takes a slot for a task. Requires `has(requirements)`. */
   take(requirements: QueuedRequirements): ReturnType<OfferPool["take"]> {
-    this.#freeSlots -= 1;
     return this.#poolFor(requirements.queue).take(requirements);
   }
 
   /** Takes a slot from a worker that the caller has chosen, if the slot is among this turn's free slots. */
   takeFrom(worker: Candidate): void {
     const offer = this.#offers.find((one) => one.worker === worker);
-    if (offer === undefined || offer.freeSlots === 0) return;
-    offer.freeSlots -= 1;
-    this.#freeSlots -= 1;
+    if (offer !== undefined && offer.freeSlots > 0) offer.freeSlots -= 1;
   }
 
   #poolFor(queue: string): OfferPool {

@@ -27,6 +27,8 @@ export interface LineContext extends TicketCounter {
   readonly lowWater: number;
   /** Tasks that a line may hold unless it is paused. */
   readonly capacity: () => number;
+  /** Call when the next task of a line may have changed. */
+  readonly markChanged: (line: LineId) => void;
   /** The log index that reads of Redis reflect. */
   redisIndex: number;
 }
@@ -193,6 +195,7 @@ export class LineCache {
 
   /** Updates the flow's state and whether it needs a read. Call it after changing its tasks or cursor. */
   update(flow: Flow): void {
+    this.#context.markChanged(this.#line);
     const { size } = flow.tasks;
     if (size === 0 && flow.cursor === COMPLETE) {
       this.close(flow);

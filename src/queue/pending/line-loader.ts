@@ -86,11 +86,7 @@ export class LineLoader {
   }
 
   needsRead(nowMs: number): boolean {
-    if (this.#cache.capacity === 0) return false;
-    for (const flow of this.#cache.lowFlows) {
-      if (flow.exhaustedIndex < this.#context.redisIndex) return true;
-    }
-    return this.#needsScan(nowMs);
+    return (this.#hasUnreadLowFlow() || this.#needsScan(nowMs)) && this.#cache.capacity > 0;
   }
 
   /** Plans a read of about `maxTasks` tasks. Pass the result to `load`. */
@@ -178,6 +174,13 @@ export class LineLoader {
       if (scan.runnableKeys < cache.maxKeys) this.isOversubscribed = false;
     }
     return scannedFlows;
+  }
+
+  #hasUnreadLowFlow(): boolean {
+    const { lowFlows } = this.#cache;
+    if (lowFlows.size === 0) return false;
+    for (const flow of lowFlows) if (flow.exhaustedIndex < this.#context.redisIndex) return true;
+    return false;
   }
 
   #needsScan(nowMs: number): boolean {

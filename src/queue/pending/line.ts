@@ -40,7 +40,7 @@ export class Line implements LineId {
     this.requires = id.requires;
     this.uses = id.uses;
     this.#context = context;
-    this.#roundRobin = new RoundRobin(context);
+    this.#roundRobin = new RoundRobin(context, () => context.markChanged(this));
     this.#cache = new LineCache(id, context, this.#roundRobin);
     this.loader = new LineLoader(name, id.queue, context, this.#cache);
   }

@@ -65,6 +65,7 @@ export class PendingSet {
   readonly #claims: LimitClaims;
   readonly #lines = new Map<string, Line>();
   readonly #pausedLines = new Set<Line>();
+  readonly #lineCountByType = new Map<string, number>();
   /** Consecutive tasks usually share a line, and this saves building its name for each. */
   #lastLine: Line | undefined;
   #sizeAfterTrim = 0;
@@ -92,6 +93,7 @@ export class PendingSet {
         const activeLines = Math.max(1, this.#lines.size - this.#pausedLines.size);
         return Math.max(limits.minLineCapacity, Math.floor(limits.maxTasks / activeLines));
       },
+      markChanged: (line) => this.#levels.markChanged(line),
       redisIndex: 0,
       lastTicket: 0,
     };
@@ -135,6 +137,11 @@ export class PendingSet {
   queuesWithLines(): (queue: string) => boolean {
     const levels = this.#levels.nonEmptyLevels();
     return (queue) => levels.some(({ byQueue }) => byQueue.has(queue));
+  }
+
+  /** The types that have lines. */
+  types(): string[] {
+    return [...this.#lineCountByType.keys()];
   }
 
   isOrdered(queue: string): boolean {
@@ -313,15 +320,22 @@ export class PendingSet {
       line = new Line(name, id, this.#context);
       this.#lines.set(name, line);
       this.#levels.add(line);
+      this.#countLine(line, 1);
       if (this.#context.gate.isPaused(id.queue, id.type)) this.#pausedLines.add(line);
     }
     this.#lastLine = line;
     return line;
   }
 
+  #countLine({ type }: Line, change: 1 | -1): void {
+    const count = (this.#lineCountByType.get(type) ?? 0) + change;
+    if (count === 0) this.#lineCountByType.delete(type);
+    else this.#lineCountByType.set(type, count);
+  }
+
   #close(line: Line): void {
     this.#lastLine = undefined;
-    this.#lines.delete(line.name);
+    if (this.#lines.delete(line.name)) this.#countLine(line, -1);
     this.#pausedLines.delete(line);
     this.#levels.delete(line);
   }

@@ -2,6 +2,7 @@
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { FairShare } from "./fair-share.js";
 import type { Line } from "./line.js";
+import { QueueOrder } from "./queue-order.js";
 
 /**
  * While aged tasks of lower priorities are runnable, one in this many starts goes to one of those priorities.
@@ -13,6 +14,9 @@ export interface PriorityLevel {
   readonly priority: number;
   readonly byQueue: Map<string, Set<Line>>;
   readonly share: FairShare;
+  readonly queues: QueueOrder;
+  /** The lines that use named limits. */
+  readonly limited: Set<Line>;
   /** Starts that have bypassed its aged tasks since aging last gave it a start. */
   bypassCount: number;
 }
@@ -20,27 +24,34 @@ export interface PriorityLevel {
 export class PriorityLevels {
   readonly #levels: readonly PriorityLevel[] = Array.from(
     { length: MAX_PRIORITY + 1 },
-    (_, priority) => ({
-      priority,
-      byQueue: new Map(),
-      share: new FairShare(),
-      bypassCount: 0,
-    }),
+    (_, priority) => {
+      const [byQueue, share] = [new Map<string, Set<Line>>(), new FairShare()];
+      const queues = new QueueOrder(byQueue, share);
+      return { priority, byQueue, share, queues, limited: new Set(), bypassCount: 0 };
+    },
   );
   #bypassingStarts = 0;
 
   constructor(readonly agingMs: number) {}
 
   add(line: Line): void {
-    const byQueue = this.#levels[line.priority]?.byQueue;
-    byQueue?.set(line.queue, (byQueue.get(line.queue) ?? new Set<Line>()).add(line));
+    const level = this.#levels[line.priority];
+    level?.byQueue.set(line.queue, (level.byQueue.get(line.queue) ?? new Set<Line>()).add(line));
+    if (line.uses !== undefined) level?.limited.add(line);
+    this.markChanged(line);
   }
 
   delete(line: Line): void {
-    const byQueue = this.#levels[line.priority]?.byQueue;
-    const lines = byQueue?.get(line.queue);
+    const level = this.#levels[line.priority];
+    const lines = level?.byQueue.get(line.queue);
     lines?.delete(line);
-    if (lines?.size === 0) byQueue?.delete(line.queue);
+    if (lines?.size === 0) level?.byQueue.delete(line.queue);
+    level?.limited.delete(line);
+    this.markChanged(line);
+  }
+
+  markChanged({ priority, queue }: Pick<Line, "priority" | "queue">): void {
+    this.#levels[priority]?.queues.markChanged(queue);
   }
 
   linesOf(queue: string): Line[] {

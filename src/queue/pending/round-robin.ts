@@ -11,6 +11,7 @@ export interface TicketCounter {
 
 export class RoundRobin {
   readonly #tickets: TicketCounter;
+  readonly #onChange: () => void;
   #first: Flow | undefined;
   #last: Flow | undefined;
   #blockedCount = 0;
@@ -20,7 +21,8 @@ export class RoundRobin {
     (a, b) => a.untilMs < b.untilMs,
   );
 
-  constructor(tickets: TicketCounter) {
+  constructor(tickets: TicketCounter, onChange: () => void) {
+    this.#onChange = onChange;
     this.#tickets = tickets;
   }
 
@@ -50,6 +52,7 @@ export class RoundRobin {
     flow.startsInTurn = 0;
     if (state === "blocked") this.#blockedCount += 1;
     if (state === "ready") this.#append(flow);
+    this.#onChange();
   }
 
   /** Schedules a blocked flow to be unblocked at `untilMs`. */

@@ -7,11 +7,11 @@ import { keyOf } from "../task/backlog-query.js";
 import { isOverdue } from "../state/assignment-rules.js";
 import { type PendingTask, placeOf } from "../task/pending-task.js";
 import type { Flow } from "./round-robin.js";
-import { MinHeap } from "./min-heap.js";
 import type { Line } from "./line.js";
 import type { LimitClaims } from "./limit-claims.js";
 import { LimitedLines, type Turn } from "./limited-lines.js";
 import type { PriorityLevel, PriorityLevels } from "./priority-levels.js";
+import type { QueueCandidate } from "./queue-order.js";
 
 /** Maximum overdue tasks that one round removes. They go into one entry, and the round ends at this limit. */
 const MAX_OVERDUE = 1_000;
@@ -29,23 +29,6 @@ export interface SchedulingRoundParts {
   readonly take: (line: Line, task: PendingTask) => void;
 }
 
-/** The lines of one queue at one priority that use no named limit. */
-interface QueueCandidate {
-  readonly queue: string;
-  /** A line is removed once it has nothing more to start in this round. */
-  readonly lines: Set<Line>;
-  /** The queue's virtual time, as in stride scheduling. The lowest goes first. */
-  pass: number;
-  /** The sequence of its next task, which breaks ties between equal shares. */
-  firstSequence: number;
-}
-
-/** What may still start a task at one priority. */
-interface Candidates {
-  readonly queues: MinHeap<QueueCandidate>;
-  readonly limited: LimitedLines;
-}
-
 interface Choice extends Turn {
   readonly level: PriorityLevel;
   /** Undefined if the task uses named limits. */
@@ -59,13 +42,14 @@ export class SchedulingRound {
   /** Levels that may still have a runnable aged task. */
   #agedLevels: readonly PriorityLevel[];
   /** By priority. */
-  readonly #candidates: (Candidates | undefined)[] = [];
+  readonly #limitedLines: (LimitedLines | undefined)[] = [];
   #opensAtMs = Infinity;
   readonly #overdue: string[] = [];
 
   constructor(parts: SchedulingRoundParts) {
     this.#parts = parts;
     this.#levels = parts.levels.nonEmptyLevels();
+    for (const { queues } of this.#levels) queues.startRound();
     this.#agedLevels = parts.levels.agingMs > 0 ? this.#levels.slice(0, -1) : [];
   }
 
@@ -84,10 +68,12 @@ export class SchedulingRound {
    * that way for the rest of the round.
    *
    * @param accept may reject the next task, which stays pending. Its line must then stop being `isRunnable`.
+   * @param hasCapacity whether any other task could start after a rejection. Default: yes.
    */
   take(
     isRunnable: RunnablePredicate,
     accept?: (task: PendingTask) => boolean,
+    hasCapacity?: () => boolean,
   ): PendingTask | undefined {
     for (let level = this.#levels.at(-1); level !== undefined; level = this.#levels.at(-1)) {
       const choice = this.#choose(level, isRunnable);
@@ -97,6 +83,7 @@ export class SchedulingRound {
       }
       const next = this.#chooseAged(level, isRunnable) ?? choice;
       if (accept?.(next.task) !== false) return this.#start(next);
+      if (hasCapacity?.() === false) break;
     }
     return undefined;
   }
@@ -122,23 +109,23 @@ export class SchedulingRound {
     return undefined;
   }
 
-  #candidatesOf(level: PriorityLevel): Candidates {
-    return (this.#candidates[level.priority] ??= candidatesOf(level));
+  #limitedLinesOf(level: PriorityLevel): LimitedLines {
+    return (this.#limitedLines[level.priority] ??= new LimitedLines([...level.limited]));
   }
 
   #chooseUnlimited(level: PriorityLevel, isRunnable: RunnablePredicate): Choice | undefined {
-    const { queues } = this.#candidatesOf(level);
+    const { queues } = level;
     for (let next = queues.first(); next !== undefined; next = queues.first()) {
       const choice = this.#chooseInQueue(level, next, isRunnable);
       if (choice !== undefined) return choice;
-      queues.removeFirst();
+      queues.skipFirst();
     }
     return undefined;
   }
 
   #chooseLimited(level: PriorityLevel, isRunnable: RunnablePredicate): Choice | undefined {
     const { claims, nowMs } = this.#parts;
-    const turn = this.#candidatesOf(level).limited.next(
+    const turn = this.#limitedLinesOf(level).next(
       (line) => this.#nextFlow(line, isRunnable),
       ({ line, task }) => this.#isDue(claims.offer(line, task, nowMs)),
     );
@@ -210,11 +197,7 @@ export class SchedulingRound {
       this.#endTurn(choice);
     gate.recordStart(task, nowMs);
     level.share.recordTurn(queue, gate.weightOf(queue));
-    if (candidate !== undefined) {
-      candidate.pass = level.share.passOf(queue);
-      candidate.firstSequence = firstSequence(candidate.lines);
-      this.#candidatesOf(level).queues.fixFirst();
-    }
+    if (candidate !== undefined) level.queues.requeue(candidate);
     return task;
   }
 
@@ -226,7 +209,7 @@ export class SchedulingRound {
   /** A key gets one turn, however many types it uses. The line that has started its task goes last. */
   #endTurn({ level, candidate, line, task }: Choice): void {
     const key = keyOf(task);
-    const lines = candidate?.lines ?? this.#candidatesOf(level).limited.sharingTurn(line, key);
+    const lines = candidate?.lines ?? this.#limitedLinesOf(level).sharingTurn(line, key);
     for (const other of lines)
       if (other !== line && !this.#parts.claims.isHeldBy(other)) other.endTurn(key, false);
     line.endTurn(key, true);
@@ -239,19 +222,6 @@ export class SchedulingRound {
   }
 }
 
-function candidatesOf({ byQueue, share }: PriorityLevel): Candidates {
-  const limited: Line[] = [];
-  const queues = Array.from(byQueue, ([queue, all]) => {
-    const lines = new Set<Line>();
-    for (const line of all) {
-      if (line.uses === undefined) lines.add(line);
-      else limited.push(line);
-    }
-    return { queue, lines, pass: share.passOf(queue), firstSequence: firstSequence(lines) };
-  });
-  return { queues: new MinHeap(queues, isBefore), limited: new LimitedLines(limited) };
-}
-
 /** Compares two choices of one priority in the usual order: by queue, then by key, then by age. */
 function earlierOf(a: Choice | undefined, b: Choice | undefined): Choice | undefined {
   if (a === undefined || b === undefined) return a ?? b;
@@ -260,14 +230,4 @@ function earlierOf(a: Choice | undefined, b: Choice | undefined): Choice | undef
   const areRivalKeys = a.task.queue === b.task.queue && a.flow.key !== b.flow.key;
   const byKey = areRivalKeys ? a.flow.ticket - b.flow.ticket : 0;
   return (byQueue || byKey || a.task.sequence - b.task.sequence) < 0 ? a : b;
-}
-
-function isBefore(a: QueueCandidate, b: QueueCandidate): boolean {
-  return a.pass === b.pass ? a.firstSequence < b.firstSequence : a.pass < b.pass;
-}
-
-function firstSequence(lines: Iterable<Line>): number {
-  let first = Infinity;
-  for (const line of lines) first = Math.min(first, line.firstSequence);
-  return first;
 }

@@ -1,10 +1,10 @@
 // Refills the leader's in-memory pending tasks from the backlog in Redis. pending/pending-set.ts defines
 // the terms.
-import { PAUSE_PER_SKIP_MS } from "../../pending/line-loader.js";
+import { type LineLoader, PAUSE_PER_SKIP_MS } from "../../pending/line-loader.js";
 import type { Line } from "../../pending/line.js";
 import type { PendingSet } from "../../pending/pending-set.js";
 import type { TaskReader } from "../../redis/reader.js";
-import { keyOf, type QueueKey } from "../../task/backlog-query.js";
+import { keyOf, type LineQuery, type QueueKey } from "../../task/backlog-query.js";
 import { pendingFromRedis } from "../../task/pending-task.js";
 import type { CoalescingTrigger } from "../scheduler/coalescing-trigger.js";
 import type { SpeculativeState } from "../scheduler/speculative-state.js";
@@ -102,8 +102,7 @@ export class Backlog {
     for (let cost = 0; cost < READ_BUDGET || !hasUnappliedEntries();) {
       if (this.#listing !== undefined) cost += await this.#listLines(this.#listing, redisIndex);
       if (this.#linesInPass.length === 0) this.#linesInPass = pending.linesToRead(now());
-      const line = this.#linesInPass.pop();
-      if (line !== undefined) cost += await this.#refillLine(line, redisIndex);
+      if (this.#linesInPass.length > 0) cost += await this.#refillLines(redisIndex);
       else if (this.#listing === undefined) return;
       // Fill free slots now, without waiting for the rest of the read-ahead.
       if (this.#linesInPass.length === 0 && cost >= this.#readLimit)
@@ -148,15 +147,30 @@ export class Backlog {
     return ROUND_TRIP_COST + names.length;
   }
 
-  /** Refills one line, and returns the cost. */
-  async #refillLine({ loader }: Line, redisIndex: number): Promise<number> {
+  /** Refills the next lines of the pass in one round trip, and returns the cost. */
+  async #refillLines(redisIndex: number): Promise<number> {
     const { reader, speculativeState, now } = this.#parts;
-    if (!loader.needsRead(now())) return 0;
-    const query = loader.planRead(this.#readLimit, now());
-    const page = await reader.readAtIndex(redisIndex, () => reader.readLine(query));
-    loader.load(query, page, (id) => speculativeState.isTaken(id), now());
-    const taskCount = page.flows.reduce((sum, { tasks }) => sum + tasks.length, 0);
-    return ROUND_TRIP_COST + taskCount + page.scanned.length;
+    const reads: { readonly loader: LineLoader; readonly query: LineQuery }[] = [];
+    for (let planned = 0; planned < this.#readLimit;) {
+      const loader = this.#linesInPass.pop()?.loader;
+      if (loader === undefined) break;
+      if (!loader.needsRead(now())) continue;
+      const query = loader.planRead(this.#readLimit, now());
+      planned += query.flows.reduce((sum, { limit }) => sum + limit, query.scan?.limit ?? 0);
+      reads.push({ loader, query });
+    }
+    if (reads.length === 0) return 0;
+    const pages = await reader.readAtIndex(redisIndex, () =>
+      Promise.all(
+        reads.map(async (read) => ({ ...read, page: await reader.readLine(read.query) })),
+      ),
+    );
+    let cost = ROUND_TRIP_COST;
+    for (const { loader, query, page } of pages) {
+      loader.load(query, page, (id) => speculativeState.isTaken(id), now());
+      cost += page.flows.reduce((sum, { tasks }) => sum + tasks.length, page.scanned.length + 1);
+    }
+    return cost;
   }
 
   async #readHeads(redisIndex: number): Promise<void> {

@@ -6,6 +6,7 @@ import {
   type BalancerPolicy,
   type Candidate,
   type SlotOffer,
+  hasHandler,
   isEligible,
   type QueuedRequirements,
 } from "../../balancing/policy.js";
@@ -78,8 +79,9 @@ export function matchTasks(
       return preferred;
     };
     const round = pending.startRound(atMs);
-    for (; remaining > 0 && (offers.freeSlots > 0 || filling?.hasOpen === true); remaining -= 1) {
-      const task = round.take(isRunnable, accept);
+    const hasCapacity = (): boolean => offers.hasFreeSlot || filling?.hasOpen === true;
+    for (; remaining > 0 && hasCapacity(); remaining -= 1) {
+      const task = round.take(isRunnable, accept, hasCapacity);
       if (task === undefined) break;
       const joined = filling?.find(task);
       const worker = joined?.worker ?? takeSlot(task);
@@ -104,7 +106,9 @@ export function matchTasks(
     const worker = workers.get(id);
     return worker !== undefined && workers.acceptsWork(worker);
   });
-  fillSlots(slotOffers);
+  // A slot that no task can use would make the round examine every queue.
+  const types = pending.types();
+  fillSlots(slotOffers.filter(({ worker }) => types.some((type) => hasHandler(worker, type))));
   batches?.endRound();
   // A round that finds overdue tasks may stop before every free slot is filled.
   if (credit?.isEnabled === true && pending.size > 0 && overdue.length === 0) {

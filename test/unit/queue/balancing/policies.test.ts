@@ -1,6 +1,6 @@
 // Tests the invariants that hold under every balancing policy, for any nodes and tasks.
 import fc from "fast-check";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { configSchema } from "../../../../src/platform/config/schema.js";
 import { seededRandom } from "../../../../src/rpc/links/link-table.js";
 import { createPolicy } from "../../../../src/queue/balancing/policies.js";
@@ -10,6 +10,7 @@ import {
   canRunTask,
   servesQueue,
 } from "../../../../src/queue/balancing/policy.js";
+import { QueueOrder } from "../../../../src/queue/pending/queue-order.js";
 import { PendingSet } from "../../../../src/queue/pending/pending-set.js";
 import { matchTasks } from "../../../../src/queue/leader/scheduler/matching.js";
 import { WorkerDirectory } from "../../../../src/queue/leader/scheduler/worker-directory.js";
@@ -181,4 +182,23 @@ describe("a node's relative slowness", () => {
 
     expect(workers.get("c")?.serviceTimes.slowness("mail")).toBe(4);
   });
+});
+
+test("the free slots of a worker for other types do not make a round examine every queue", () => {
+  const policy = createPolicy(configSchema.parse({}).balancer, seededRandom(1));
+  const workers = new WorkerDirectory(1_000, 0, 0);
+  for (const type of TYPES) {
+    workers.attach(workerHello(type, { concurrency: 2, types: [type] }), 0, 0);
+    workers.recordGrant(type, 0);
+  }
+  const pending = new PendingSet();
+  for (let index = 1; index <= 100; index += 1)
+    pending.add(pendingTask(`t${index}`, index, { type: "mail", queue: `q${index}` }), index);
+  const skips = vi.spyOn(QueueOrder.prototype, "skipFirst");
+
+  const { assigns } = matchTasks(pending, workers, policy, 1_000, NOW_MS);
+
+  expect(assigns).toMatchObject([{ nodeId: "mail", assignments: [{}, {}] }]);
+  expect(skips).not.toHaveBeenCalled();
+  skips.mockRestore();
 });

@@ -1,10 +1,11 @@
 // Tests the choice of the next task across queues: priorities, aging, weighted shares and skipping blocked
 // queues.
 import fc from "fast-check";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import type { QueueLimits } from "../../../../src/gen/mesh/v1/queue.js";
 import { QueueGates } from "../../../../src/queue/controls/queue-gates.js";
 import { NO_LIMITS } from "../../../../src/queue/state/queue-table.js";
+import { FairShare } from "../../../../src/queue/pending/fair-share.js";
 import { PendingSet } from "../../../../src/queue/pending/pending-set.js";
 import type { RunnablePredicate } from "../../../../src/queue/pending/scheduling-round.js";
 import { lineName } from "../../../../src/queue/task/backlog-query.js";
@@ -55,6 +56,49 @@ function counts(queues: readonly string[]): Record<string, number> {
 }
 
 describe("queues at the same priority", () => {
+  test("start in the same order, however the starts are split into rounds", () => {
+    const queue = fc.constantFrom("a", "b", "c", "d", "e");
+    const step = fc.record({ queue, added: fc.nat(6), removed: fc.nat(30), starts: fc.nat(8) });
+    fc.assert(
+      fc.property(fc.array(step, { maxLength: 12 }), (steps) => {
+        const harness = new QueueOrderHarness();
+        const weights = new Map([["a", 2]]);
+        harness.configure("a", { weight: 2 });
+        const model = { tasks: [] as { queue: string; id: string }[], count: 0, pass: 0 };
+        const passes = new Map<string, number>();
+        const passOf = (name: string) => Math.max(passes.get(name) ?? 0, model.pass);
+        for (const { queue: name, added, removed, starts } of steps) {
+          harness.add(name, added);
+          for (let count = 0; count < added; count += 1)
+            model.tasks.push({ queue: name, id: `${name}${(model.count += 1)}` });
+          for (const { id } of model.tasks.splice(removed, 1)) harness.pending.remove(id);
+          const expected: string[] = [];
+          while (expected.length < starts && model.tasks.length > 0) {
+            const next = model.tasks.reduce((a, b) => (passOf(b.queue) < passOf(a.queue) ? b : a));
+            model.tasks.splice(model.tasks.indexOf(next), 1);
+            model.pass = passOf(next.queue);
+            passes.set(next.queue, model.pass + 1 / (weights.get(next.queue) ?? 1));
+            expected.push(next.queue);
+          }
+          expect(harness.start(starts)).toEqual(expected);
+        }
+      }),
+      { seed: 1, numRuns: 300 },
+    );
+  });
+
+  test("cost a round no time unless they change or have their turn", () => {
+    const harness = new QueueOrderHarness();
+    for (let number = 0; number < 3_000; number += 1) harness.add(`q${number}-`, 2);
+    harness.start(1);
+    const passOf = vi.spyOn(FairShare.prototype, "passOf");
+
+    expect(harness.start(2)).toEqual(["q1-", "q2-"]);
+
+    expect(passOf.mock.calls.length).toBeLessThan(10);
+    passOf.mockRestore();
+  });
+
   test("take turns, regardless of backlog size", () => {
     const harness = new QueueOrderHarness();
     harness.add("huge", 10_000);

@@ -43,13 +43,18 @@ do
     return text
   end
 
-  -- A lane is listed while it holds a task.
-  local function update_lane_index(key, has_gained)
-    local name = string.sub(key, #KEY.PENDING_IN + 1)
-    if has_gained then
-      redis.call("ZADD", KEY.LANES, "0", name)
-    elseif redis.call("EXISTS", key) == 0 then
-      redis.call("ZREM", KEY.LANES, name)
+  -- A lane is listed while it holds a task, and a queue once it has had one. Call it after the removals.
+  local function list_lanes()
+    for key in pairs(changed_lanes) do
+      local name = string.sub(key, #KEY.PENDING_IN + 1)
+      if rawget(adds, key) then
+        add(adds[KEY.LANES], "0", name)
+      elseif redis.call("EXISTS", key) == 0 then
+        redis.call("ZREM", KEY.LANES, name)
+      end
+    end
+    for lane in pairs(lanes_with_new_tasks) do
+      add(adds[KEY.QUEUES], "0", queue_of(lane))
     end
   end
 
@@ -201,16 +206,11 @@ do
     for _, key in ipairs(removes) do
       call_in_chunks(key == KEY.LISTED_KEYS and "HDEL" or "ZREM", key, removes[key])
     end
+    list_lanes()
     for _, key in ipairs(adds) do
       call_in_chunks(key == KEY.LISTED_KEYS and "HSET" or "ZADD", key, adds[key])
     end
-    for key in pairs(changed_lanes) do
-      update_lane_index(key, rawget(adds, key) ~= nil)
-    end
     write_counts()
-    for lane in pairs(lanes_with_new_tasks) do
-      redis.call("ZADD", KEY.QUEUES, "0", queue_of(lane)) -- listed once it has had a task
-    end
     changed, listings.unflushed = {}, {}
     adds, removes, changed_lanes, lanes_with_new_tasks = argument_lists(), argument_lists(), {}, {}
   end
