@@ -429,8 +429,8 @@ class Definer {
     switch (kind?.$case) {
       case "task":
         this.#checkTask(kind.value.task, "condition.task");
-        if (kind.value.started !== undefined) this.#requireVersion9("condition.started");
-        if (kind.value.maxStamp !== undefined) this.#requireVersion9("condition.maxStamp");
+        for (const field of ["started", "maxStamp", "ranked", "related"] as const)
+          if (kind.value[field] !== undefined) this.#requireVersion9(`condition.${field}`);
         if (kind.value.otherParentThan)
           this.#checkTask(kind.value.otherParentThan, "condition.otherParentThan");
         return;

@@ -1,11 +1,12 @@
 // Removes a job with its children.
+import { VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { Change, Condition } from "../../gen/mesh/v1/transaction.js";
 import { deleteTask, edit, exists, inState, not, stopWhen, when } from "./changes.js";
 import { releaseClaim } from "./deduplication.js";
 import { childrenOf, unprocessedChildren } from "./dependencies.js";
 import { ownedByScheduler } from "./errors.js";
-import { type Job, stateOf } from "./job-format.js";
+import { type Job, JOB_STATES, stateOf } from "./job-format.js";
 import { isUnchanged } from "./job-updates.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { isNextIteration } from "./schedulers.js";
@@ -60,12 +61,37 @@ class Removal {
   }
 }
 
-/** Returns false if the job or one of the children to remove is active. */
+/** Removes a job without reading it. Returns false if it is active, or has relatives or no stamp (see `stampOf`). */
+async function removeUnread(queue: MeshQueue, jobId: string): Promise<boolean> {
+  const ref = queue.jobRef(jobId);
+  const eventIf = (condition: Condition, prev: string): Change =>
+    stopWhen([condition], queue.publish({ event: "removed", jobId, prev }));
+  const events = [...JOB_STATES].map(([state, name]) =>
+    eventIf(exists(inState(ref, state)), name === "waiting" ? "wait" : name),
+  );
+  const prioritized = exists(inState(ref, TaskState.PENDING), { ranked: true });
+  const conditions = [
+    exists(ref, { maxStamp: Number.MAX_SAFE_INTEGER }),
+    not(exists(ref, { related: true })),
+    not(exists(inState(ref, TaskState.RUNNING))),
+  ];
+  const changes = [when([], eventIf(prioritized, "prioritized"), ...events), deleteTask(ref)];
+  const { applied, found } = await queue.transact(changes, { conditions });
+  return applied || found[0]?.state === TaskState.UNSPECIFIED;
+}
+
+/**
+ * Returns false if the job or one of the children to remove is active.
+ * @param isAlone false for concurrent removals. They share a read, which keeps them in order.
+ */
 export async function removeJob(
   queue: MeshQueue,
   jobId: string,
   withChildren: boolean,
+  isAlone = true,
 ): Promise<boolean> {
+  const mayRemoveUnread = isAlone && queue.session.meshVersion >= VERSION_9;
+  if (mayRemoveUnread && (await removeUnread(queue, jobId))) return true;
   for (;;) {
     const job = await queue.findJob(jobId);
     if (job === undefined) return true;

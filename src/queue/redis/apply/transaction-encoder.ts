@@ -152,7 +152,8 @@ export class TransactionEncoder {
           this.#task(kind.value.task);
           w.optional(kind.value.revision).boolean(kind.value.blocked);
           this.#task(kind.value.otherParentThan).boolean(kind.value.started === true);
-          w.optional(kind.value.maxStamp);
+          w.optional(kind.value.maxStamp).boolean(kind.value.ranked === true);
+          w.boolean(kind.value.related === true);
           break;
         case "variable":
           w.array(VARIABLE_TEST.LENGTH).number(TEST_KIND.VARIABLE).boolean(negated);

@@ -150,6 +150,8 @@ test("a call for one job takes one entry if it writes, and reads first only to c
   expect(await costOf((n) => jobs[n].updateData(n))).toEqual({ ...write, queryQueue: 1 });
   expect(await costOf((n) => jobs[n].changePriority({ priority: 2 }))).toEqual(write);
   expect(await costOf(() => queue.add("job", {}, { jobId: "own-0" }))).toEqual(write);
+  expect(await costOf((n) => jobs[n].remove())).toEqual(write);
+  expect(await queue.count()).toBe(0);
 });
 
 test("an attempt that is retried takes one entry, like one that completes", async () => {

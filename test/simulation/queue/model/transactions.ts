@@ -86,6 +86,10 @@ export class ModelTransaction {
       task.changed.index <= revision &&
       (started !== true || task.fence > 0) &&
       (maxStamp === undefined || (task.stamp ?? Infinity) <= maxStamp) &&
+      (kind.value.ranked !== true || task.rank > 0) &&
+      (kind.value.related !== true ||
+        this.tasks.where(({ link }) => link?.parent === task).length > 0 ||
+        task.link !== undefined) &&
       (!blocked || this.tasks.blockersOf(task) > 0) &&
       (!otherParentThan ||
         (task.link !== undefined && task.link.parent !== this.#find(otherParentThan)))

@@ -14,7 +14,7 @@
 --- @uses listed-slices.lua: slice_of
 --- @uses listing.lua: TASK_ID_LENGTH, listings
 --- @uses options.lua: is_awaited, is_finished, is_held, is_waiting, options_of
---- @uses options.lua: rollback_phase
+--- @uses options.lua: family_of, rollback_phase
 --- @uses outcome.lua: mark_changed, report
 --- @uses relatives.lua: release_relatives
 --- @uses removal.lua: remove_tasks
@@ -125,12 +125,28 @@ end
 local tests = {}
 
 --- @unpacks TASK_TEST
-tests[TEST_KIND.TASK] = function(_, _, ref, revision, is_blocked, other_than, has_started, max_stamp)
+tests[TEST_KIND.TASK] = function(
+  _,
+  _,
+  ref,
+  revision,
+  is_blocked,
+  other_than,
+  has_started,
+  max_stamp,
+  is_ranked,
+  is_related
+)
   local _, state, _, found_revision = find(ref)
   if not state or (revision and found_revision ~= revision) then return false end
   if is_blocked and not (state.listing and state.listing[LISTING.BLOCKERS] > 0) then return false end
   if has_started and state[FENCE] == 0 then return false end
   if max_stamp and (state.listing and state.listing[LISTING.STAMP] or math.huge) > max_stamp then return false end
+  if is_ranked and not (state.listing and state.listing[LISTING.RANK] > 0) then return false end
+  if is_related then
+    local family = family_of(state)
+    if not (family and (family[FAMILY.CHILD_TOTAL] > 0 or parentage.parent_of(state))) then return false end
+  end
   if not other_than then return true end
   local parent_id = parentage.parent_of(state)
   return parent_id ~= nil and parent_id ~= find(other_than)
