@@ -5,6 +5,7 @@
 --- @uses counts.lua: count_transition, write_counts
 --- @uses dump-record.lua: dump
 --- @uses keys.lua: KEY
+--- @uses ledger.lua: ledger
 --- @uses listed-keys.lua: listed_keys
 --- @uses listing.lua: listings
 --- @uses options.lua: family_of, has_due_time, index_options, is_awaited, is_held, retention_of
@@ -110,14 +111,18 @@ do
 
   local function delete_removed_keys()
     local key_prefixes = TASK_KEY_PREFIXES
-    local keys, count = {}, 0
-    for _, id in ipairs(is_removed) do
-      for n = 1, #key_prefixes do
+    local keys, count, stride = {}, 0, #key_prefixes
+    for position, id in ipairs(is_removed) do
+      for n = 1, stride do
         keys[count + n] = key_prefixes[n] .. id
       end
-      count = count + #key_prefixes
+      count = count + stride
+      if count + stride > MAX_ARGS or position == #is_removed then
+        ledger.unchecked("UNLINK", unpack(keys))
+        ledger.forget(keys, stride)
+        keys, count = {}, 0
+      end
     end
-    call_in_chunks("UNLINK", nil, keys)
     if redis.call("EXISTS", KEY.NOTICED) == 1 then call_in_chunks("ZREM", KEY.NOTICED, is_removed) end
     if redis.call("EXISTS", KEY.STREAMING) == 1 then call_in_chunks("ZREM", KEY.STREAMING, is_removed) end
     is_removed = {}

@@ -148,11 +148,14 @@ do
     check_listed(KEY.ALL, ids, KEY.STATE)
   end
 
-  local function forget(keys)
+  -- The keys have the same kind every `stride` positions.
+  function ledger.forget(keys, stride)
     local listed, count = {}, 0
-    for _, key in ipairs(keys) do
-      if measures[match(key, "^[^:]*:?", name_start)] then
-        listed[count + 1], count, changes[key] = key, count + 1, nil
+    for first = 1, stride do
+      for i = first, measures[match(keys[first], "^[^:]*:?", name_start)] and #keys or 0, stride do
+        local key = keys[i]
+        listed[count + 1], count = key, count + 1
+        if changes[key] then changes[key] = nil end
         if lengths[key] then lengths[key] = nil end
       end
     end
@@ -188,7 +191,7 @@ do
       local is_found = reply == select("#", ...)
       if not is_found and ledger.guards_reads then check_each({ ... }, command == "MGET" and reply) end
     elseif effect == "delete" then
-      forget({ ... })
+      ledger.forget({ ... }, select("#", ...))
     elseif effect ~= "none" and reply ~= 0 and measures[match(key, "^[^:]*:?", name_start)] then
       if effect == "set" then
         lengths[key], is_checked[key] = #value, true

@@ -8,7 +8,7 @@
 --- @uses keys.lua: KEY
 --- @uses listed-keys.lua: listed_keys
 --- @uses options.lua: family_of, options_of, remove_from_wait_indexes, rollback_phase, set_family, set_options
---- @uses options.lua: is_dead_head, set_option, shared_options
+--- @uses options.lua: has_own_indexes, is_dead_head, set_option, shared_options
 --- @uses state.lua: queue_of
 --- @uses stored-progress.lua: forget_progress
 --- @defines key_conflict, key_holder, revive
@@ -32,7 +32,7 @@ local function key_holder(state)
   local listed_key = listed_keys.key_of(state)
   if listed_key then return unique_key_holder("\3" .. queue_of(state[LANE]) .. "\3" .. listed_key) end
   if state[OPTIONS] == "" then return nil end
-  local options = options_of(state)
+  local options = shared_options[state[OPTIONS]]
   if options[OPTION.DEBOUNCE] then return edits.newest_of(options[OPTION.DEBOUNCE][DEBOUNCE.KEY]) end
   return unique_key_holder(options[OPTION.UNIQUE_KEY])
 end
@@ -66,7 +66,7 @@ end
 local function revive(entry, id, state)
   if state[STATUS] == COMPLETED and dump then save_data_image(id, state, true) end
   if state[RESULT] == STORED_SEPARATELY then redis.call("DEL", KEY.RESULT_OF .. id) end
-  if state[OPTIONS] ~= "" then reset_options(id, state) end
+  if has_own_indexes(shared_options[state[OPTIONS]]) then reset_options(id, state) end
   if is_dead_head(state) then set_option(state, OPTION.DEAD_HEAD, DEAD_HEAD.RELEASED) end
   rejoin_family(entry, id, state)
   forget_progress(id, state[FENCE])
