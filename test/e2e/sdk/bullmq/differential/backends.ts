@@ -166,6 +166,11 @@ export class Backend {
     await (this.mesh ? restartNodes(this.mesh, this.mesh.nodeIds) : this.restartRedis(0));
   }
 
+  /** Kills a mesh's leader, and waits until it has restarted. */
+  async restartLeader(): Promise<void> {
+    if (this.mesh !== undefined) await restartNodes(this.mesh, [await this.mesh.leaderId()]);
+  }
+
   /** Injects one of the faults every few seconds until the signal aborts. Returns how many it injected. */
   async injectFaults(faults: readonly string[], signal: AbortSignal): Promise<number> {
     const { mesh } = this;
@@ -175,7 +180,7 @@ export class Backend {
       if (signal.aborted) break;
       const fault = faults[count++ % faults.length];
       if (fault === "wipe") await this.redis.flush();
-      else if (fault === "leader") await restartNodes(mesh, [await mesh.leaderId()]);
+      else if (fault === "leader") await this.restartLeader();
       else throw new Error(`unknown fault ${fault}; use leader or wipe`);
     }
     return count;

@@ -4,6 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, QueueEvents } from "bullmq";
 import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
 import { MAX_WORKER_SLOTS } from "../../../../../src/contract/worker-protocol.js";
+import { PAGE_SIZE } from "../../../../../src/sdk/bullmq/bulk-changes.js";
 import { WorkerAgent } from "../../../../../src/worker/agent/worker-agent.js";
 import { waitFor } from "../../../../support/wait-for.js";
 import {
@@ -410,6 +411,66 @@ describe.for([REDIS, THREE_NODES])("on $name", { timeout: 180_000 }, ({ start })
 
     await waitForCounts(queue, { completed: 2 });
     expect(runs).toEqual(["long", "probe"]);
+  });
+
+  test("bulk calls keep their order and results across pages and a leader change", async () => {
+    const [queue, events] = [app.queue(), await app.events()];
+    const [waiting, started]: string[][] = [[], []];
+    events.on("waiting", ({ jobId, prev }) => prev === "delayed" && waiting.push(jobId));
+    const timestamp = Date.now();
+    const opts = (n: number) => ({
+      timestamp,
+      delay: HOUR_MS + n,
+      ...(n % 100 === 7 && { deduplication: { id: `d${n}`, ttl: HOUR_MS } }),
+    });
+    const fill = async (): Promise<string[]> =>
+      (
+        await queue.addBulk(
+          range(2 * PAGE_SIZE + 50).map((n) => ({ name: "job", data: {}, opts: opts(n) })),
+        )
+      ).map(({ id = "" }) => id);
+    const ids = await fill();
+    const worker = app.worker(
+      ({ id = "", attemptsMade }) => {
+        started.push(id);
+        return attemptsMade === 0 ? Promise.reject(new Error("first")) : Promise.resolve();
+      },
+      { concurrency: 100, autorun: false },
+    );
+
+    const restarted = once(events, "waiting").then(() => backend.restartLeader());
+    await Promise.all([queue.promoteJobs(), restarted]);
+    await expect.poll(() => waiting, { timeout: 60_000 }).toEqual(ids);
+    expect((await queue.getJobs("waiting", 0, -1, true)).map(({ id }) => id)).toEqual(ids);
+
+    void worker.run();
+    await waitForCounts(queue, { failed: ids.length });
+    nextMillisecond();
+    await queue.retryJobs();
+    await waitForCounts(queue, { completed: ids.length });
+    await worker.close();
+    expect(started.toSorted()).toEqual([...ids, ...ids].sort());
+    const job = await queue.getJob(ids[0]);
+    expect([job?.attemptsMade, job?.attemptsStarted, job?.failedReason]).toEqual([2, 2, undefined]);
+
+    nextMillisecond();
+    const completed = await queue.getJobs("completed", 0, -1, true);
+    const cleaned = await queue.clean(0, 0);
+    expect(cleaned).toEqual(completed.map(({ id }) => id));
+    expect(await queue.getDeduplicationJobId("d7")).toBeNull();
+
+    const delayed = await fill();
+    await queue.upsertJobScheduler("daily", {
+      every: 24 * HOUR_MS,
+      startDate: timestamp + 24 * HOUR_MS,
+    });
+    expect(await queue.clean(HOUR_MS, 0, "delayed")).toEqual([]);
+    expect(await queue.clean(0, PAGE_SIZE + 10, "delayed")).toEqual(
+      delayed.slice(0, PAGE_SIZE + 10),
+    );
+    await queue.drain(true);
+    expect(namesOf(await queue.getJobs())).toEqual(["daily"]);
+    expect(await queue.getDeduplicationJobId("d1007")).toBeNull();
   });
 });
 
