@@ -10,22 +10,6 @@
 --- @uses keys.lua: KEY
 --- @defines append_events, previous_event_index, record_change, record_notice, type_of
 
--- Adds an attempt that ended without completing its task. The list consists of ENDED_ATTEMPTS groups, because
--- many attempts are often lost for the same reason.
-local function add_ended_attempt(list, change, attempt, outcome, message)
-  local MAX_ERROR_BYTES = 200
-  local at, text = #list + 1 - ENDED_ATTEMPTS.LENGTH, truncate_utf8(message, MAX_ERROR_BYTES)
-  if list[at + ENDED_ATTEMPTS.OUTCOME] ~= outcome or list[at + ENDED_ATTEMPTS.ERROR] ~= text then
-    at = at + ENDED_ATTEMPTS.LENGTH
-    list[at + ENDED_ATTEMPTS.OUTCOME], list[at + ENDED_ATTEMPTS.ERROR] = outcome, text
-    list[at + ENDED_ATTEMPTS.CHANGES] = {}
-  end
-  local group = list[at + ENDED_ATTEMPTS.CHANGES]
-  group[#group + 1] = change
-  group[#group + 1] = attempt
-  return list
-end
-
 local previous_event_index -- set by apply.lua
 local record_change, record_notice, append_events, type_of
 do
@@ -36,6 +20,22 @@ do
   local large_results = {} -- of the current entry
   local byte, sub = string.byte, string.sub
   local run, run_size, run_status, run_attempts, run_worker, run_lane, run_type
+
+  -- Adds an attempt that ended without completing its task. The list consists of ENDED_ATTEMPTS groups, because
+  -- many attempts are often lost for the same reason.
+  local function add_ended_attempt(list, change, attempt, outcome, message)
+    local MAX_ERROR_BYTES = 200
+    local at, text = #list + 1 - ENDED_ATTEMPTS.LENGTH, truncate_utf8(message, MAX_ERROR_BYTES)
+    if list[at + ENDED_ATTEMPTS.OUTCOME] ~= outcome or list[at + ENDED_ATTEMPTS.ERROR] ~= text then
+      at = at + ENDED_ATTEMPTS.LENGTH
+      list[at + ENDED_ATTEMPTS.OUTCOME], list[at + ENDED_ATTEMPTS.ERROR] = outcome, text
+      list[at + ENDED_ATTEMPTS.CHANGES] = {}
+    end
+    local group = list[at + ENDED_ATTEMPTS.CHANGES]
+    group[#group + 1] = change
+    group[#group + 1] = attempt
+    return list
+  end
 
   -- Reads the type, field 2 of the definition. It follows the ID (field 1), whose tag and length take 1 byte
   -- each.
