@@ -256,11 +256,10 @@ function createQueueHandlers(
   { bulk }: LeaderTaskOperations,
 ): Handlers<"queues"> {
   const { reader, variables, queries } = node.redis;
-  const waitForAcknowledged = (): Promise<number> => reads.waitForAcknowledged();
   return {
     ...queueHandlers(node, reads, queueNames),
     ...limitHandlers(node, reads, (request) => bulk.change(request)),
-    ...variableHandlers({ ...node, reader, variables, queries, waitForAcknowledged }),
+    ...variableHandlers({ ...node, reader, variables, queries, reads }),
   };
 }
 

@@ -16,6 +16,7 @@ import type { VariableReader } from "../../queue/redis/variable-reader.js";
 import { problemFrom } from "../../rpc/transport/status.js";
 import type { Handlers } from "../api/handlers.js";
 import { asUnavailable } from "../../queue/redis/api-errors.js";
+import type { NodeTaskReads } from "../reads/task-reads.js";
 
 const EMPTY_WRITE = VariableWrite.decode(new Uint8Array());
 
@@ -26,8 +27,7 @@ export interface VariableHandlersOptions {
   readonly reader: Pick<TaskReader, "readAtIndex">;
   readonly variables: Pick<VariableReader, "read">;
   readonly queries: Pick<QueryReader, "query">;
-  /** Resolves with a log index that includes every acknowledged write, once Redis has applied it. */
-  readonly waitForAcknowledged: () => Promise<number>;
+  readonly reads: Pick<NodeTaskReads, "readAcknowledged">;
   readonly now: () => number;
 }
 
@@ -37,7 +37,7 @@ export type VariableHandlers = Pick<
 >;
 
 export function variableHandlers(options: VariableHandlersOptions): VariableHandlers {
-  const { leadership, reader, variables, queries, waitForAcknowledged, now } = options;
+  const { leadership, reader, variables, queries, reads, now } = options;
 
   function check({ name, selectors }: ReadVariablesRequest): void {
     leadership.requireLeader();
@@ -55,8 +55,8 @@ export function variableHandlers(options: VariableHandlersOptions): VariableHand
     queryQueue: async (request) => {
       leadership.requireLeader();
       try {
-        const results = await reader.readAtIndex(await waitForAcknowledged(), () =>
-          queries.query(request, now()),
+        const results = await reads.readAcknowledged((index) =>
+          reader.readAtIndex(index, () => queries.query(request, now())),
         );
         return { results, nowMs: Math.floor(now()) };
       } catch (error) {
@@ -66,7 +66,7 @@ export function variableHandlers(options: VariableHandlersOptions): VariableHand
     readVariables: async (request) => {
       check(request);
       try {
-        return { pages: await read(request, await waitForAcknowledged()) };
+        return { pages: await reads.readAcknowledged((index) => read(request, index)) };
       } catch (error) {
         throw asUnavailable(error);
       }

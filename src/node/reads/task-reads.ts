@@ -125,7 +125,7 @@ export class NodeTaskReads implements TaskReads {
     const query = { ...listFilterOf(request), limit, order: orderOf(request.order) };
     if (request.linearizable === true) await this.waitForAcknowledged();
     // A lookup by key must behave like a read by ID, which also finds a task that was just submitted.
-    else if (filtersByKey(query)) await this.#catchUp();
+    else await (filtersByKey(query) ? this.#catchUp() : this.#catchUpBriefly());
     const { maxDataBytes } = this.#options;
     const { tasks, nextCursor, searched } = await this.#search((reader) =>
       reader.list({ ...query, maxDataBytes, cursor: request.cursor || undefined }),
@@ -258,9 +258,26 @@ export class NodeTaskReads implements TaskReads {
     return index;
   }
 
-  /** Like `waitForAcknowledged`, but does not wait if no leader can be reached. @throws QueueError "redis_unavailable" */
+  /**
+   * Runs `read` on everything that was acknowledged. It starts while the quorum confirms the read, and runs again only
+   * if the quorum knows a later commit than this node did.
+   * @param read gets the log index that Redis must have
+   * @throws QueueError "no_leader", "redis_unavailable"
+   */
+  async readAcknowledged<T>(read: (index: number) => Promise<T>): Promise<T> {
+    const readFrom = (index: number): Promise<T> =>
+      this.waitForIndex(index).then(() => read(index));
+    const knownIndex = this.#options.machine.appliedIndex;
+    const early = readFrom(knownIndex);
+    early.catch(() => undefined);
+    const index = await this.#readIndex();
+    return index <= knownIndex ? early : readFrom(index);
+  }
+
+  /** Like `waitForAcknowledged`, but waits only briefly if no leader can be reached. @throws QueueError "redis_unavailable" */
   async #catchUp(): Promise<void> {
-    await this.waitForIndex(await this.#readIndex().catch(() => 0));
+    const index = await this.#readIndex().catch(() => undefined);
+    await (index === undefined ? this.waitForCommitted() : this.waitForIndex(index));
   }
 
   /** Waits briefly until Redis has what this node has applied. Needs no quorum, and does not wait for an outage. */
@@ -287,11 +304,15 @@ export class NodeTaskReads implements TaskReads {
     }
   }
 
-  /** Runs a search, after waiting briefly for Redis to catch up with the log. */
-  async #search<T>(read: (reader: TaskReadsOptions["reader"]) => Promise<T>): Promise<T> {
-    const { reader, appliedWatch, machine, raft } = this.#options;
+  /** Like `#catchUp`, but waits only briefly for the quorum and for Redis. */
+  async #catchUpBriefly(): Promise<void> {
+    const { machine, raft } = this.#options;
     const index = await recentIndex(() => raft.readIndex(), machine.appliedIndex);
     await this.#waitForRedis(index, BRIEF_CATCH_UP_TIMEOUT_MS);
+  }
+
+  #search<T>(read: (reader: TaskReadsOptions["reader"]) => Promise<T>): Promise<T> {
+    const { reader, appliedWatch, machine } = this.#options;
     return this.#readAt(highestSeenIndex(appliedWatch, machine, this.#options.startIndex), () =>
       read(reader),
     );

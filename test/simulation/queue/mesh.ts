@@ -250,11 +250,7 @@ export class Mesh {
       ...{ leadership: node.leadership, reader, now: time.now },
       variables: new VariableReader(keyspace),
       queries: new QueryReader(keyspace),
-      waitForAcknowledged: async () => {
-        const index = machine.appliedIndex;
-        await appliedWatch.waitFor(index, 1_500);
-        return index;
-      },
+      reads,
     });
     const workflows = new NodeWorkflowReads({
       ...{ reader, now: time.now, version: () => machine.version.active },

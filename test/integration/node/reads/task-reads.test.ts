@@ -6,7 +6,7 @@ import { CountTasksRequest, TaskAction } from "../../../../src/gen/mesh/v1/task_
 import { GetTaskRequest, ListTasksRequest } from "../../../../src/gen/mesh/v1/task_service.js";
 import { TaskFeed } from "../../../../src/node/reads/task-feed.js";
 import { NodeTaskReads, type TaskReadsOptions } from "../../../../src/node/reads/task-reads.js";
-import { logIndex, NodeStopped } from "../../../../src/raft/index.js";
+import { type LogIndex, logIndex, NodeStopped } from "../../../../src/raft/index.js";
 import { AssignmentTable } from "../../../../src/queue/state/assignment-table.js";
 import { DefinitionCache } from "../../../../src/queue/state/definition-cache.js";
 import {
@@ -215,6 +215,48 @@ describe("the log does not replace Redis", () => {
     };
     await expect(read({}, { committed: 2, definitions, watch })).rejects.toMatchObject(UNAVAILABLE);
   });
+});
+
+describe("a read of everything acknowledged", () => {
+  function start() {
+    let quorum = {
+      resolve: (_index: LogIndex): void => undefined,
+      reject: (_error: Error): void => undefined,
+    };
+    const confirmed = new Promise<LogIndex>((resolve, reject) => (quorum = { resolve, reject }));
+    const query = vi.fn((index: number) => Promise.resolve(`as of ${index}`));
+    const reads = readsOf({ committed: 3, appliedIndex: 4, raft: { readIndex: () => confirmed } });
+    return { quorum, query, result: reads.readAcknowledged(query) };
+  }
+
+  test("queries Redis once, while the quorum confirms it", async () => {
+    const { quorum, query, result } = start();
+    await vi.waitFor(() => expect(query).toHaveBeenCalled());
+    quorum.resolve(logIndex(3));
+    expect(await result).toBe("as of 3");
+    expect(query).toHaveBeenCalledOnce();
+  });
+
+  test("queries again if this node did not know of a commit", async () => {
+    const { quorum, result } = start();
+    quorum.resolve(logIndex(4));
+    expect(await result).toBe("as of 4");
+  });
+
+  test("fails without a quorum, although Redis has responded", async () => {
+    const { quorum, query, result } = start();
+    await vi.waitFor(() => expect(query).toHaveBeenCalled());
+    quorum.reject(new NodeStopped());
+    await expect(result).rejects.toMatchObject({ code: "no_leader" });
+  });
+});
+
+test("a count and a linearizable list each ask the quorum once", async () => {
+  const readIndex = vi.fn(() => Promise.resolve(logIndex(0)));
+  const reads = readsOf({ committed: 0, raft: { readIndex } });
+  await reads.count({ ...CountTasksRequest.decode(Buffer.alloc(0)), action: TaskAction.CANCEL });
+  await reads.list({ ...ListTasksRequest.decode(Buffer.alloc(0)), linearizable: true });
+  expect(readIndex).toHaveBeenCalledTimes(2);
 });
 
 test("a task that has not reached Redis yet is not reported as missing", async () => {

@@ -55,7 +55,7 @@ function fakeLeader({ confirms = true } = {}) {
     queries: { query: () => Promise.reject(new RedisUnavailable("it is down")) },
     reader: { readAtIndex: (_index, read) => read() },
     variables: { read: () => Promise.reject(new RedisUnavailable("it is down")) },
-    waitForAcknowledged: () => Promise.resolve(0),
+    reads: { readAcknowledged: (read) => read(0) },
     now: () => 0,
   });
   return {
