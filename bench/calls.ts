@@ -67,13 +67,15 @@ const command = benchmarkWithoutOptions("calls", METHOD)
   .addOption(profileOption("the nodes and the gateway in an extra round of each call"))
   .option("--python <path>", "use this interpreter instead of installing Celery and the SDK")
   .action(async (options: Options) => {
-    const timings = new Map<string, readonly Timing[]>();
-    for (const name of options.only) timings.set(name, await timeInterface(name, options));
-    const measured = [...timings].filter(([, { length }]) => length > 0);
-    if (measured.length === 0) throw new ExitError("nothing was measured; check --filter");
-    print();
     for (const line of machineLines(thisMachine(), ["BullMQ"])) print(line);
-    for (const [name, ofInterface] of measured) printTimings(name, ofInterface);
+    let hasTimings = false;
+    for (const name of options.only) {
+      const timings = await timeInterface(name, options);
+      if (timings.length === 0) continue;
+      hasTimings = true;
+      printTimings(name, timings);
+    }
+    if (!hasTimings) throw new ExitError("nothing was measured; check --filter");
   });
 await run(command);
 
