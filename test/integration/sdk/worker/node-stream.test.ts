@@ -118,7 +118,7 @@ function startStream(
       reasons.push(reason);
     },
   };
-  cleanups.push(() => stream.remove(member));
+  cleanups.push(() => void stream.remove(member));
   stream.add(member);
   return abandonedNodes;
 }
@@ -170,7 +170,7 @@ test("a worker without tasks waits for its turn to reconnect, and one with a tas
       onWelcome: () => undefined,
       onDisconnected: () => undefined,
     } as unknown as StreamMember;
-    cleanups.push(() => stream.remove(member));
+    cleanups.push(() => void stream.remove(member));
     stream.add(member);
   }
   await waitFor("both have slowed down, and one has got a task", () => received === 3);
@@ -208,7 +208,7 @@ test("a worker without tasks in a large fleet waits longer for each node that gr
     onStreamFailed: () => waitsMs.push(performance.now() - welcomedAtMs),
     onDisconnected: () => undefined,
   } as unknown as StreamMember;
-  cleanups.push(() => stream.remove(member));
+  cleanups.push(() => void stream.remove(member));
 
   stream.add(member);
 
