@@ -7,6 +7,7 @@ import ast
 import re
 import sys
 from collections.abc import Iterator
+from itertools import dropwhile
 from pathlib import Path
 from textwrap import wrap
 
@@ -29,6 +30,23 @@ UNEXPORTED = {
 }
 #: The guide sends its readers here for the options of these classes, so they keep their comments.
 DESCRIBED = {"Options", "Worker"}
+#: Only the package creates these, so their constructors and defaults would mislead a reader.
+RETURNED = {
+    "BulkPreview",
+    "Children",
+    "CurrentTask",
+    "HeldTask",
+    "LocalMesh",
+    "Queue",
+    "Schedule",
+    "SharedTask",
+    "StepInfo",
+    "StreamItem",
+    "SuspensionInfo",
+    "Task",
+    "TaskInfo",
+    "TaskResult",
+}
 #: The pages that explain a class's members.
 EXPLANATIONS = {
     "[submitting tasks](../guide/python.md#submitting-tasks)": ["App", "Handle", "SubmissionOutcome", "Task"],
@@ -104,19 +122,16 @@ class Module:
         if not isinstance(node, Function | ast.ClassDef):
             return [indent + ast.unparse(node)]
         decorators = [f"{indent}@{ast.unparse(one)}" for one in node.decorator_list]
-        body = []
-        if isinstance(node, ast.ClassDef):
-            bases = ", ".join(ast.unparse(one) for one in [*node.bases, *node.keywords])
-            head = [f"{indent}class {generic_name(node)}({bases}):".replace("()", "")]
-            body = self.members(node, indent + INDENT)
-        else:
-            head = function_head(node, indent)
-        if not body:
-            head[-1] += " ..."
-        return decorators + head + body
+        if isinstance(node, Function):
+            return decorators + function_head(node, indent)
+        bases = ", ".join(ast.unparse(one) for one in [*node.bases, *node.keywords])
+        head = f"{indent}class {generic_name(node)}({bases})".replace("()", "")
+        body = self.members(node, indent + INDENT)
+        return [*decorators, f"{head}:" if body else head, *body]
 
     def members(self, node: ast.ClassDef, indent: str) -> list[str]:
         is_described = node.name in DESCRIBED
+        is_returned = node.name in RETURNED
         fields: dict[str, list[str]] = {}
         methods: list[Function] = []
         for member in without_implementations(list(with_variants(node.body))):
@@ -125,11 +140,17 @@ class Module:
                 continue
             if isinstance(member, Function) and name == "__init__":
                 fields = self.attributes(member, indent) | fields
+                if is_returned:
+                    continue
             head = function_head(member, "") if isinstance(member, Function) else [ast.unparse(member)]
             if INTERNAL_TYPE.search("".join(head)):
                 continue
-            if isinstance(member, Function):
+            if has_decorator(member, "property"):
+                fields[name] = [f"{indent}{name}: {ast.unparse(member.returns)}"]
+            elif isinstance(member, Function):
                 methods.append(member)
+            elif is_returned and isinstance(member, ast.AnnAssign):
+                fields[name] = [f"{indent}{name}: {ast.unparse(member.annotation)}"]
             else:
                 comment = self.comment_above(member) if is_described else []
                 fields[name] = comment + self.declaration(member, indent)
@@ -183,12 +204,12 @@ def with_variants(members: list[ast.stmt]) -> Iterator[ast.stmt]:
 
 def without_implementations(nodes: list[ast.stmt]) -> list[ast.stmt]:
     """Drops the implementation of each overloaded function, because callers see only its overloads."""
+    overloaded = {name_of(node) for node in nodes if has_decorator(node, "overload")}
+    return [node for node in nodes if has_decorator(node, "overload") or name_of(node) not in overloaded]
 
-    def is_overload(node: ast.stmt) -> bool:
-        return isinstance(node, Function) and "overload" in map(ast.unparse, node.decorator_list)
 
-    overloaded = {name_of(node) for node in nodes if is_overload(node)}
-    return [node for node in nodes if is_overload(node) or name_of(node) not in overloaded]
+def has_decorator(node: ast.stmt, name: str) -> bool:
+    return isinstance(node, Function) and name in map(ast.unparse, node.decorator_list)
 
 
 def asyncio_variants(methods: list[Function]) -> list[str]:
@@ -226,7 +247,7 @@ def generic_name(node: Function | ast.ClassDef) -> str:
 def function_head(node: Function, indent: str) -> list[str]:
     keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
     start = f"{indent}{keyword} {generic_name(node)}("
-    end = f") -> {ast.unparse(node.returns)}:" if node.returns else "):"
+    end = f") -> {ast.unparse(node.returns)}" if node.returns and node.name != "__init__" else ")"
     parameters = parameters_of(node.args)
     line = start + ", ".join(parameters) + end
     if len(line) <= WIDTH:
@@ -235,8 +256,11 @@ def function_head(node: Function, indent: str) -> list[str]:
 
 
 def parameters_of(args: ast.arguments) -> list[str]:
+    """Returns the parameters that a caller passes. `self` stays only if its type selects an overload."""
+
     def text(arg: ast.arg, default: ast.expr | None) -> str:
-        return ast.unparse(arg) + (f" = {ast.unparse(default)}" if default else "")
+        declared = ast.unparse(arg).replace(" | EllipsisType", "")
+        return declared + (f" = {ast.unparse(default)}" if default else "")
 
     positional = args.posonlyargs + args.args
     defaults = [None] * (len(positional) - len(args.defaults)) + args.defaults
@@ -248,7 +272,7 @@ def parameters_of(args: ast.arguments) -> list[str]:
     parameters += map(text, args.kwonlyargs, args.kw_defaults, strict=True)
     if args.kwarg:
         parameters.append("**" + ast.unparse(args.kwarg))
-    return parameters
+    return list(dropwhile(lambda one: one in {"self", "cls", "/"}, parameters))
 
 
 def print_section(title: str, prefix: str, homes: dict[str, str]) -> None:

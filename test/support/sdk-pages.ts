@@ -85,7 +85,7 @@ export function pythonSdkPage(): Promise<string> {
   const source = path.join(packageRoot, "clients/python/src");
   return page([
     "# Python SDK",
-    "The signatures of everything that the Python package exports. For an introduction, see the [Python guide](../guide/python.md). A `Duration` is a number of seconds or a `timedelta`. The methods after `# asyncio:` have the signatures of their blocking variants.",
+    "The signatures of everything that the Python package exports. For an introduction, see the [Python guide](../guide/python.md). A `Duration` is a number of seconds or a `timedelta`. Signatures omit `self`, and `= ...` marks an argument that you can omit. The methods after `# asyncio:` have the signatures of their blocking variants.",
     SHARED_NOTE,
     execFileSync("python3", [script, source], { encoding: "utf8" }),
   ]);
@@ -130,11 +130,11 @@ export function typescriptSdkPage(): Promise<string> {
   });
   return page([
     "# TypeScript SDK",
-    `The signatures of everything that these entry points export: ${entries.map(({ name }) => `[\`${name}\`](#${name.replace("/", "")})`).join(", ")}. For brevity, \`| undefined\` is omitted from most optional properties.`,
+    `The signatures of everything that these entry points export: ${entries.map(({ name }) => `[\`${name}\`](#${name.replace("/", "")})`).join(", ")}. For brevity, properties omit \`readonly\`, and most optional ones \`| undefined\`.`,
     SHARED_NOTE,
     ...sections,
     "## Supporting types",
-    "These types appear in the signatures above, but are not exported.",
+    "These types appear in the signatures above, but are not exported. Conditional types, which only guide inference, are omitted.",
     codeBlock(supporting.flatMap(codeOf).map((code) => withComments(code, false))),
   ]);
 }
@@ -181,7 +181,9 @@ function supportingTypes(checker: ts.TypeChecker, exported: ReadonlySet<ts.Symbo
     if (isComputed(node)) return;
     const symbol = ts.isIdentifier(node) ? checker.getSymbolAtLocation(node) : undefined;
     const target = symbol && resolved(checker, symbol);
-    if (target && declarationsOf(target).some(isOwnType)) found.add(target);
+    const declarations = target === undefined ? [] : declarationsOf(target);
+    if (target && declarations.some(isOwnType) && !declarations.some(isConditional))
+      found.add(target);
     node.forEachChild(visit);
   };
   // The loop also visits the symbols that `visit` adds.
@@ -192,6 +194,10 @@ function supportingTypes(checker: ts.TypeChecker, exported: ReadonlySet<ts.Symbo
 function isOwnType(declaration: ts.Declaration): boolean {
   const file = path.relative(packageRoot, declaration.getSourceFile().fileName);
   return isNamedType(declaration) && file.startsWith("dist");
+}
+
+function isConditional(declaration: ts.Declaration): boolean {
+  return ts.isTypeAliasDeclaration(declaration) && ts.isConditionalTypeNode(declaration.type);
 }
 
 const declarationsOf = (symbol: ts.Symbol) => symbol.declarations ?? [];
@@ -235,7 +241,8 @@ function signatureOf(
   return code
     .replace(/^(export )?(declare )?/gm, "")
     .replace(/^ *#private;\n/gm, "")
-    .replace(/(?<=\w\?: .*) \| undefined;$/gm, ";")
+    .replace(/\breadonly (?=(\w+|"[^"]+")(\??:| =)|\[\w+(:| in) )/g, "")
+    .replace(/(?<=\w\?: ([^;{}]|\{[^{}]*\})*) \| undefined;/g, ";")
     .replace(/import\("[^"]+"\)\./g, "");
 }
 
@@ -250,9 +257,10 @@ function isComputed(node: ts.Node): node is ts.TypeNode {
   return ts.isTypeNode(node) && /^(keyof |\w+<|\()?typeof /.test(node.getText());
 }
 
-/** Returns the source of a node, with each computed type replaced by its result. */
+/** Returns the source of a node as a caller sees it: with computed types resolved, and options not destructured. */
 function sourceText(checker: ts.TypeChecker, node: ts.Node): string {
   if (isComputed(node)) return typeText(checker, checker.getTypeFromTypeNode(node));
+  if (ts.isObjectBindingPattern(node)) return "options";
   const { text } = node.getSourceFile();
   let result = "";
   let position = node.getStart();
@@ -260,7 +268,9 @@ function sourceText(checker: ts.TypeChecker, node: ts.Node): string {
     result += text.slice(position, child.getStart()) + sourceText(checker, child);
     position = child.end;
   });
-  return result + text.slice(position, node.end);
+  result += text.slice(position, node.end);
+  // Prettier puts an object type on one line only if no line break follows its brace.
+  return ts.isTypeLiteralNode(node) ? result.replace(/^\{\s+/, "{ ") : result;
 }
 
 /** Whether a type is computed from a field table, so that its source does not show its fields. */
