@@ -49,6 +49,7 @@ export interface WorkerView {
   readonly completed: number;
   readonly stalls: number;
   readonly longestStallMs: number;
+  readonly lastSeen: string;
   readonly reachability: string;
   readonly attachedBy: string | null;
   readonly heldTypes: readonly string[];
