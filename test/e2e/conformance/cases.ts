@@ -389,7 +389,9 @@ export const CASES: Cases = {
   },
 
   async "middleware edits a submission and sees how each run ends"(sdk) {
-    const id = await sdk.submit([FAIL_ONCE, ["sleep", "nap", 1], ["decline"]], { maxAttempts: 2 });
+    const id = await sdk.submit([FAIL_ONCE, ["event", "go"], ["decline"]], { maxAttempts: 2 });
+    await sdk.waitUntilAwaiting(id, "go");
+    await sdk.call("sendEvent", id, "go", null);
     await expect(sdk.result(id)).rejects.toThrow(/declined/);
     expect(await sdk.call("runs", id)).toEqual([
       "failed on purpose",
