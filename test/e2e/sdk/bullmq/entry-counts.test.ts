@@ -174,6 +174,25 @@ test("an attempt that is retried takes one entry, like one that completes", asyn
   expect(started).toEqual(Array.from({ length: attempts }, () => added.map(({ id }) => id)).flat());
 });
 
+test("a retried job has the priority that its processor has given it", async () => {
+  const app = await openAtFollower("reprioritized");
+  await app.queue().addBulk([
+    { name: "a", data: {}, opts: { attempts: 2 } },
+    { name: "b", data: {}, opts: { priority: 3 } },
+    { name: "c", data: {}, opts: { priority: 7 } },
+  ]);
+  const started: string[] = [];
+
+  const worker = app.worker(async (job) => {
+    if (started.push(job.name) > 1) return;
+    await job.changePriority({ priority: 5 });
+    throw new Error("later");
+  });
+  while (started.length < 4) await completion(worker);
+
+  expect(started).toEqual(["a", "b", "a", "c"]);
+});
+
 test("pause and resume each take one call and one entry, which holds their event", async () => {
   const app = await openAtFollower("paused");
   const [queue, events] = [app.queue(), await app.events()];
