@@ -49,7 +49,7 @@ export function importCommand(): Command {
       .option(...NAMESPACE_OPTION)
       .option(
         "--priority-levels <limits>",
-        "only for a backend of 0.6 with the priority option: the highest priority of each level, such as 1,10,100",
+        "only for a backend that had the priority option: the highest priority of each level, such as 1,10,100",
         parsePriorityLevels,
       )
       .option("--into <queue>", "destination queue (default: the same name)")
