@@ -853,7 +853,8 @@ def test_a_retried_publish_stores_one_message(monkeypatch, worker_pid, failure, 
 
     async def lose_response(self, node, method, request, *limits):
         response = await call(self, node, method, request, *limits)
-        if request.transactions[0].changes[0].HasField("submit") and not lost:
+        is_write = method(node).name == "StreamTransactions"
+        if is_write and request.transactions[0].changes[0].HasField("submit") and not lost:
             lost.append(response)
             raise failure
         return response
