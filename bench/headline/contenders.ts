@@ -90,7 +90,7 @@ export async function startTaskmesh(
   await producer.run(...program);
   return {
     name: system.name,
-    async prepare({ runtime, concurrency }) {
+    async prepare({ runtime, concurrency, type }) {
       const pool = runtime === "process" ? "process" : "thread";
       const options = [
         "-A",
@@ -102,7 +102,7 @@ export async function startTaskmesh(
         "-l",
         "error",
       ];
-      if (runtime === "node") await worker.run(...program, String(concurrency));
+      if (runtime === "node") await worker.run(...program, String(concurrency), type);
       else await worker.run(python, "-m", "taskmesh", "worker", ...options);
       await waitFor("the new worker has replaced the previous one", async () => {
         const active = (await system.mesh.http.workers()).filter(({ state }) => state === "active");

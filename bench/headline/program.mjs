@@ -1,4 +1,4 @@
-// A worker or producer as an application would write it: SYSTEM ADDRESSES QUEUE [CONCURRENCY]
+// A worker or producer as an application would write it: SYSTEM ADDRESSES QUEUE [CONCURRENCY [TYPE]]
 // SYSTEM is taskmesh, jetstream, or what BullMQ runs on: redis, replicated or postgres.
 // BENCH_CHECKOUT names the clone whose SDK taskmesh uses.
 // A producer reads one Load per line, and prints a line once all of its tasks are acknowledged.
@@ -22,7 +22,7 @@ const PUBLISH_TIMEOUT_MS = 60_000;
 /** JetStream drains a backlog faster than with the default of 100. */
 const PREFETCHED_MESSAGES = 1_000;
 
-const [system, addresses = "", queue = "", slots] = process.argv.slice(2);
+const [system, addresses = "", queue = "", slots, taskType] = process.argv.slice(2);
 const nodes = addresses.split(",");
 /** @type {number[]} */
 const latenciesMs = [];
@@ -61,7 +61,9 @@ async function startWorker(concurrency) {
       batch: { size: 50, waitMs: 0 },
       handler: (/** @type {readonly unknown[]} */ tasks) => Promise.resolve(tasks.map(() => null)),
     };
-    await createWorker({ nodes, handlers: { ...handlers, batched_noop }, concurrency }).start();
+    // A baseline may have no batches.
+    const own = taskType === "batched_noop" ? { batched_noop } : handlers;
+    await createWorker({ nodes, handlers: own, concurrency }).start();
     return;
   }
   if (system === "jetstream") {
