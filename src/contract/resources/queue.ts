@@ -1,4 +1,5 @@
 // The public fields of a queue.
+import { requireThat } from "../errors.js";
 import type {
   ControlTypes,
   PerKeyLimits,
@@ -97,6 +98,12 @@ export const LIMIT_PATHS: readonly string[] = [
   ...["retention", "retention.completedMs", "retention.deadMs"],
   ...["retention.completedCount", "retention.deadCount"],
 ];
+
+/** @throws QueueError "invalid_field" unless each of the comma-separated paths names a limit */
+export function checkLimitPaths(paths: string, field: string): void {
+  const isKnown = paths.split(",").every((path) => LIMIT_PATHS.includes(path));
+  requireThat(isKnown, field, `must name some of ${LIMIT_PATHS.join(", ")}`);
+}
 
 export const NO_CHANGE_RULE = "must set a limit, or remove one with null: omitted limits stay";
 

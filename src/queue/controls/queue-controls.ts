@@ -14,7 +14,12 @@ import {
   type PerKeyLimits,
   type QueueLimits,
 } from "../../gen/mesh/v1/queue.js";
-import { hasRetention, limitPathsOf, LIMIT_PATHS } from "../../contract/resources/queue.js";
+import {
+  hasRetention,
+  limitPathsOf,
+  checkLimitPaths,
+  LIMIT_PATHS,
+} from "../../contract/resources/queue.js";
 import { checkedRetention, checkType } from "../../contract/input/define-task.js";
 import {
   DEFAULT_WEIGHT,
@@ -69,8 +74,7 @@ export class QueueControls {
       "limits",
       "must set a limit: omitted ones stay, unless `only` names them",
     );
-    const isKnown = only.split(",").every((path) => LIMIT_PATHS.includes(path));
-    requireThat(isKnown, "only", `must name some of ${LIMIT_PATHS.join(", ")}`);
+    checkLimitPaths(only, "only");
     const resolved = resolvedLimits(limits);
     // A changed limit must also suit those that are kept.
     if (only.includes("perKey."))

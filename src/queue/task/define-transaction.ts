@@ -23,7 +23,7 @@ import {
   tooLargeRule,
 } from "../../contract/input/value-limits.js";
 import { checkText, VARIABLE_LIMITS } from "../../contract/input/variable-rules.js";
-import { LIMIT_PATHS } from "../../contract/resources/queue.js";
+import { checkLimitPaths } from "../../contract/resources/queue.js";
 import type { Finish, LoggedTransaction } from "../../gen/mesh/v1/command.js";
 import { AttemptOutcome, type TaskDefinition, TaskState } from "../../gen/mesh/v1/task.js";
 import {
@@ -157,8 +157,7 @@ class Definer {
     this.#requireVersion9("resets");
     const isCertain = conditions.length === 0 && attempt === undefined;
     requireThat(isCertain, "resets", "cannot be combined with conditions or attempt");
-    const isKnown = paths.split(",").every((path) => LIMIT_PATHS.includes(path));
-    requireThat(isKnown, "resets", `must name some of ${LIMIT_PATHS.join(", ")}`);
+    checkLimitPaths(paths, "resets");
     this.#footprint.items += RESET_ITEMS;
     this.#footprint.bytes += paths.length;
   }
