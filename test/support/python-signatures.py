@@ -10,8 +10,29 @@ from collections.abc import Iterator
 from itertools import dropwhile
 from pathlib import Path
 from textwrap import wrap
+from typing import NamedTuple
 
-MODULES = ["taskmesh", "taskmesh.testing", "taskmesh.outbox", "taskmesh.django"]
+#: The sections of the package's exports. Each has a guide, and the files whose names it lists.
+SUBJECTS = {
+    "App": ("guide/python", ["app", "base", "handle", "batch"]),
+    "Task options": ("guide/python", ["options", "option_values", "submitting", "times"]),
+    "Reading and changing tasks": ("guide/managing-tasks", ["task_info", "search", "preview", "watch", "listing"]),
+    "Live output": ("guide/streams", ["stream"]),
+    "Queues": ("guide/priorities", ["queues"]),
+    "Keys and limits": ("guide/limits", ["limits"]),
+    "Schedules": ("guide/schedules", ["schedules"]),
+    "Worker": ("guide/workers", ["worker", "loop"]),
+    "Handlers": ("guide/steps", ["current_task", "step_options", "family"]),
+    "Errors": ("guide/retries", ["errors"]),
+    "TLS": ("reference/connecting", ["tls"]),
+    "Frameworks": ("reference/transactions", ["store", "consumer"]),
+}
+#: The other modules, each with its guide.
+MODULES = {
+    "taskmesh.testing": "guide/python",
+    "taskmesh.outbox": "guide/outbox",
+    "taskmesh.django": "guide/django",
+}
 #: Types that appear in signatures but are not exported, with the module that defines each.
 UNEXPORTED = {
     "Client": "taskmesh.client.base",
@@ -33,45 +54,43 @@ DESCRIBED = {"Options", "Worker"}
 #: Only the package creates these, so their constructors and defaults would mislead a reader.
 RETURNED = {
     "BulkPreview",
+    "ChildFailedError",
     "Children",
     "CurrentTask",
     "HeldTask",
+    "InvalidEventError",
     "LocalMesh",
     "Queue",
     "Schedule",
     "SharedTask",
+    "Snoozed",
+    "SoftTimeoutError",
     "StepInfo",
     "StreamItem",
     "SuspensionInfo",
     "Task",
+    "TaskFailedError",
     "TaskInfo",
     "TaskResult",
+    "TaskmeshError",
+    "TimedOutError",
 }
-#: The pages that explain a class's members.
-EXPLANATIONS = {
-    "[submitting tasks](../guide/python.md#submitting-tasks)": ["App", "Handle", "SubmissionOutcome", "Task"],
-    "[steps and waits](../guide/python.md#steps-and-waits)": ["CurrentTask", "Step"],
-    "[reading a task](http-api.md#get-tasksid)": ["AttemptInfo", "EndedAttempt", "TaskInfo"],
-    "[events](http-api.md#events)": ["TaskChange", "Watch"],
-    "[queues](http-api.md#queues)": ["Queue", "Queues"],
-    "[schedules](../guide/schedules.md)": ["Schedule", "Schedules"],
-    "[connecting](../guide/python.md#connecting)": ["Client"],
-    "[transactions](transactions.md#in-python)": ["Store"],
-    "[retries](../guide/python.md#retries-and-time-limits)": ["ErrorTypes"],
-    "[keys](../guide/task-keys.md)": ["Debounce", "Key"],
-    "[priorities](../guide/priorities.md)": ["Priority"],
-    "[task states](../concepts/task-states.md)": ["Status"],
-    "[Django](../guide/django.md)": ["AsyncResult", "SoftTimeLimitExceeded", "app", "celery_app"],
-}
+#: These classes repeat the parameters of a method, and their summaries say so.
+REPEATED_PARAMETERS = {"Selection": ("taskmesh.client.app", "App", "list")}
 #: A member whose signature names one of these types is only for the package's own use.
 INTERNAL_TYPE = re.compile(
-    r"(_pb2|\bpb)\.|\b(Caller|Connection|Mesh|Target|TaskLogLine|(Submit|Watch)Tasks?Re\w+)\b"
+    r"(_pb2|\bpb)\.|\b(Caller|Connection|Mesh|StreamPosition|Target|TaskLogLine|(Submit|Watch)Tasks?Re\w+)\b"
 )
 PUBLIC_DUNDERS = {"__init__", "__call__", "__iter__", "__aiter__", "__enter__", "__aenter__"}
 WIDTH = 100
 INDENT = "    "
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
+
+
+class Entry(NamedTuple):
+    file: Path
+    code: str
 
 
 class Module:
@@ -88,26 +107,22 @@ class Module:
         [names] = (node.value for node in self.body if name_of(node) == "__all__")
         return ast.literal_eval(names)
 
-    def entry(self, name: str) -> tuple[str, list[str]]:
-        """Returns the description of `name` and the lines that declare it, following imports."""
+    def entry(self, name: str) -> Entry:
+        """Returns the summary and the declaration of `name`, following imports."""
         nodes = [node for node in self.body if name_of(node) == name]
         if nodes:
+            summary = [f"# {text}" for text in [self.summary(nodes[-1])] if text]
             code = [line for node in without_implementations(nodes) for line in self.declaration(node)]
-            return self.description(name, self.summary(nodes[-1])), code
+            return Entry(self.file, "\n".join(summary + code))
         for node in self.body:
             for alias in node.names if isinstance(node, ast.ImportFrom) else ():
                 if (alias.asname or alias.name) != name:
                     continue
                 if alias.name != name:
-                    return self.description(name, ""), [f"{name} = {alias.name}"]
+                    return Entry(self.file, f"{name} = {alias.name}")
                 package = self.package[: len(self.package) - node.level + 1]
                 return Module(".".join([*package, node.module])).entry(name)
         raise LookupError(f"{name} is exported, but has no declaration")
-
-    def description(self, name: str, summary: str) -> str:
-        guides = [f"See {link}." for link, names in EXPLANATIONS.items() if name in names]
-        source = self.file.relative_to(sys.argv[1]).as_posix()
-        return " ".join([summary, *guides, f"[Source](../../clients/python/src/{source})"])
 
     def summary(self, node: ast.stmt) -> str:
         """Returns the first sentence of a docstring or a `#:` comment."""
@@ -120,8 +135,9 @@ class Module:
 
     def declaration(self, node: ast.stmt, indent: str = "") -> list[str]:
         if not isinstance(node, Function | ast.ClassDef):
-            return [indent + ast.unparse(node)]
-        decorators = [f"{indent}@{ast.unparse(one)}" for one in node.decorator_list]
+            return [indent + without_none_type(ast.unparse(node))]
+        names = [ast.unparse(one).partition("(")[0] for one in node.decorator_list]
+        decorators = [f"{indent}@{name}" for name in names if name != "overload"]
         if isinstance(node, Function):
             return decorators + function_head(node, indent)
         bases = ", ".join(ast.unparse(one) for one in [*node.bases, *node.keywords])
@@ -134,9 +150,11 @@ class Module:
         is_returned = node.name in RETURNED
         fields: dict[str, list[str]] = {}
         methods: list[Function] = []
-        for member in without_implementations(list(with_variants(node.body))):
-            name = name_of(member)
-            if name is None or (name.startswith("_") and name not in PUBLIC_DUNDERS):
+        repeated = repeated_parameters(node.name)
+        # The last overload of a method is its most general one.
+        by_name = {name_of(one): one for one in without_implementations(list(with_variants(node.body)))}
+        for name, member in by_name.items():
+            if name is None or name in repeated or (name.startswith("_") and name not in PUBLIC_DUNDERS):
                 continue
             if isinstance(member, Function) and name == "__init__":
                 fields = self.attributes(member, indent) | fields
@@ -189,6 +207,16 @@ class Module:
         return self.lines[start : node.lineno - 1]
 
 
+def repeated_parameters(class_name: str) -> set[str]:
+    if class_name not in REPEATED_PARAMETERS:
+        return set()
+    module, *path = REPEATED_PARAMETERS[class_name]
+    node = Module(module)
+    for name in path:
+        [node] = (one for one in node.body if name_of(one) == name)
+    return {one.arg for one in node.args.kwonlyargs}
+
+
 def with_variants(members: list[ast.stmt]) -> Iterator[ast.stmt]:
     """Replaces each `get, aget = variants(_get)` with the two methods that it defines."""
     by_name = {name_of(member): member for member in members}
@@ -217,7 +245,7 @@ def asyncio_variants(methods: list[Function]) -> list[str]:
 
     def signatures(name: str) -> list[tuple[str, str | None]]:
         return [
-            (ast.unparse(one.args), one.returns and ast.unparse(one.returns))
+            (ast.unparse(one.args).replace("Awaitable[T]", "T"), one.returns and ast.unparse(one.returns))
             for one in methods
             if one.name == name
         ]
@@ -239,6 +267,10 @@ def name_of(node: ast.stmt) -> str | None:
     return getattr(target_of(node), "id", None)
 
 
+def without_none_type(declaration: str) -> str:
+    return declaration.replace(" | None = None", " = None")
+
+
 def generic_name(node: Function | ast.ClassDef) -> str:
     parameters = ", ".join(map(ast.unparse, node.type_params))
     return f"{node.name}[{parameters}]" if parameters else node.name
@@ -247,7 +279,7 @@ def generic_name(node: Function | ast.ClassDef) -> str:
 def function_head(node: Function, indent: str) -> list[str]:
     keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
     start = f"{indent}{keyword} {generic_name(node)}("
-    end = f") -> {ast.unparse(node.returns)}" if node.returns and node.name != "__init__" else ")"
+    end = f") -> {ast.unparse(node.returns)}".removesuffix(" -> None") if node.returns else ")"
     parameters = parameters_of(node.args)
     line = start + ", ".join(parameters) + end
     if len(line) <= WIDTH:
@@ -260,7 +292,7 @@ def parameters_of(args: ast.arguments) -> list[str]:
 
     def text(arg: ast.arg, default: ast.expr | None) -> str:
         declared = ast.unparse(arg).replace(" | EllipsisType", "")
-        return declared + (f" = {ast.unparse(default)}" if default else "")
+        return without_none_type(declared + (f" = {ast.unparse(default)}" if default else ""))
 
     positional = args.posonlyargs + args.args
     defaults = [None] * (len(positional) - len(args.defaults)) + args.defaults
@@ -275,18 +307,23 @@ def parameters_of(args: ast.arguments) -> list[str]:
     return list(dropwhile(lambda one: one in {"self", "cls", "/"}, parameters))
 
 
-def print_section(title: str, prefix: str, homes: dict[str, str]) -> None:
-    print(f"## {title}\n")
-    print(", ".join(f"[`{name}`](#{(prefix + name).replace('.', '').lower()})" for name in homes))
-    for name, home in homes.items():
-        description, lines = Module(home).entry(name)
-        print(f"\n### {prefix}{name}\n\n{description}\n", "```python", *lines, "```\n", sep="\n")
+def print_section(heading: str, guide: str, entries: list[Entry]) -> None:
+    files = dict.fromkeys(entry.file.relative_to(sys.argv[1]) for entry in entries)
+    sources = ", ".join(f"[{file.name}](../../clients/python/src/{file.as_posix()})" for file in files)
+    print(f"{heading}\n\n[Guide](../{guide}.md). Sources: {sources}.\n")
+    print("```python", "\n\n\n".join(entry.code for entry in entries), "```\n", sep="\n")
 
 
-for module in MODULES:
-    prefix = "" if module == "taskmesh" else module.removeprefix("taskmesh.") + "."
-    # The package loads its exports from `_api` on first use.
-    home = "taskmesh._api" if module == "taskmesh" else module
-    print_section(module, prefix, dict.fromkeys(Module(home).exports(), home))
-    if module == "taskmesh":
-        print_section("Supporting types", "", UNEXPORTED)
+def exports_of(module: str) -> list[Entry]:
+    return [Module(module).entry(name) for name in Module(module).exports()]
+
+
+# The package loads its exports from `_api` on first use.
+package = exports_of("taskmesh._api") + [Module(home).entry(name) for name, home in UNEXPORTED.items()]
+if unplaced := {one.file.stem for one in package}.difference(*(files for _, files in SUBJECTS.values())):
+    sys.exit(f"add {', '.join(unplaced)} to SUBJECTS")
+print(f"## taskmesh\n\nThese types are not exported: {', '.join(f'`{name}`' for name in UNEXPORTED)}.\n")
+for title, (guide, files) in SUBJECTS.items():
+    print_section(f"### {title}", guide, [one for file in files for one in package if one.file.stem == file])
+for module, guide in MODULES.items():
+    print_section(f"## {module}", guide, exports_of(module))

@@ -6,14 +6,34 @@ import manifest from "../../package.json" with { type: "json" };
 import { packageRoot } from "./built-cli.js";
 import { page } from "./reference-pages.js";
 
-/** The entry points, each with its guide. */
-const ENTRY_POINTS = {
-  client: "client.md",
-  worker: "workers.md",
-  testing: "testing.md",
-  outbox: "outbox.md",
-  bullmq: "bullmq.md",
-} as const;
+/** The sections of each entry point. A section has the exports of its files, and links to the page that explains them. */
+const SUBJECTS = {
+  client: [
+    ["Client", "client", ["connect", "client", "task-handle", "open-calls", "task-submitter"]],
+    ["Task options", "client", ["submission", "submit-many", "duplicates"]],
+    ["Reading tasks", "managing-tasks", ["task", "task-filter", "task-changes"]],
+    ["Bulk actions", "managing-tasks", ["bulk-actions", "bulk-preview"]],
+    ["Live output", "streams", ["stream-item", "task-stream"]],
+    ["Queues", "priorities", ["queues"]],
+    ["Keys and limits", "limits", ["limits"]],
+    ["Schedules", "schedules", ["schedules"]],
+    ["Task types", "client", ["define-tasks", "standard-schema", "as-json"]],
+    ["Connections", "client", ["connection-options", "credentials", "mesh-location"]],
+    ["Client errors", "client", ["client-errors"]],
+  ],
+  worker: [
+    ["Worker", "workers", ["create-worker", "worker-options", "messages", "registry-lookup"]],
+    ["Handlers", "handlers", ["handlers", "handler", "submission"]],
+    ["Workflows", "steps", ["declaration", "error-classes"]],
+    ["Batches", "batches", ["batch-handler"]],
+    ["Unit tests", "testing", ["fake-context"]],
+  ],
+  testing: [["Test mesh", "testing", ["test-mesh"]]],
+  outbox: [["Outbox", "outbox", ["outbox", "start-relay", "schema"]]],
+  bullmq: [["BullMQ", "bullmq", ["factory", "names"]]],
+} satisfies Record<string, Subject[]>;
+
+type Subject = [title: string, guide: string, files: string[]];
 
 /** The guides send their readers here for the members of these types, so each member keeps its summary. */
 const DESCRIBED = new Set([
@@ -24,51 +44,20 @@ const DESCRIBED = new Set([
   "WorkerOptions",
 ]);
 
-/** The pages that explain a type's members. */
-const EXPLANATIONS: Readonly<Record<string, string[]>> = {
-  "[task options](http-api.md#post-tasks)": ["SubmitOptions", "TaskOptions"],
-  "[reading a task](http-api.md#get-tasksid)": ["Attempt", "FinishedAttempt", "Task"],
-  "[listing tasks](http-api.md#get-tasks)": ["TaskFilter"],
-  "[events](http-api.md#events)": ["TaskChange", "WatchFilter"],
-  "[queues](http-api.md#queues)": ["Queue", "QueueCounts", "QueueLimits", "Queues"],
-  "[schedules](../guide/schedules.md)": ["Schedule", "ScheduleOptions", "Schedules", "SyncOptions"],
-  "[bulk actions](../guide/managing-tasks.md#bulk-actions)": [
-    "BulkCancelOptions",
-    "BulkRetryOptions",
-    "PreviewOptions",
-  ],
-  "[the client](../guide/client.md#methods)": ["CancelOptions", "SubmitManyOptions"],
-  "[connecting](../guide/client.md#connecting)": [
-    "ConnectionOptions",
-    "ConnectOptions",
-    "Credentials",
-  ],
-  "[validation](../guide/client.md#types-and-validation)": [
-    "SchemaIssue",
-    "TaskSchemas",
-    "ValidationResult",
-  ],
-  "[keys](../guide/task-keys.md)": ["Debounce", "Difference"],
-  "[handlers](../guide/handlers.md#context)": ["HandlerContext"],
-  "[workers](../guide/workers.md)": ["LogLine", "Worker"],
-  "[step errors](../guide/steps.md#errors)": ["ErrorClass", "registerErrors"],
-  "[the outbox](../guide/outbox.md)": ["OutboxOptions", "RelayOptions"],
-  "[integration tests](../guide/testing.md#integration-tests)": ["TestMeshOptions"],
-  "[dead letters](../guide/retries.md#dead-letters)": ["RetryOptions"],
-  "[workflows](../guide/steps.md)": [
-    "ChildrenOptions",
-    "EventOptions",
-    "FinishedChildren",
-    "InvokeOptions",
-    "SendEventOptions",
-    "StepOptions",
-  ],
-  "[unit tests](../guide/testing.md#unit-tests)": [
-    "fakeContext",
-    "FakeContextOptions",
-    "SubmittedChild",
-  ],
-};
+/** These types only guide inference, so their summaries say more than their definitions. */
+const INFERRING = new Set([
+  "AsJson",
+  "ContextOf",
+  "DataOf",
+  "HandledDataOf",
+  "HandlersOf",
+  "InferTaskType",
+  "InputOf",
+  "OutputOf",
+  "ResultOf",
+  "ReturnedOf",
+  "StandardSchema",
+]);
 
 /** Prints the definition of a type in full, instead of its name. */
 const TYPE_FORMAT =
@@ -77,7 +66,7 @@ const TYPE_FORMAT =
   ts.TypeFormatFlags.UseAliasDefinedOutsideCurrentScope;
 
 const SHARED_NOTE =
-  "Each entry links to its source, which has the full comments that your editor and the [site](../../CONTRIBUTING.md#the-manual) show. See also the limits of [atomic batches](http-api.md#atomic-batches), and the options that wait for a [mesh version](../operations/upgrades.md#mesh-version) during an upgrade.";
+  "Each section links to its sources, which have the full comments that your editor and the [site](../../CONTRIBUTING.md#the-manual) show. The [HTTP API](http-api.md#tasks) explains the options, fields and limits of tasks.";
 
 /** The content of docs/reference/python-sdk.md. */
 export function pythonSdkPage(): Promise<string> {
@@ -85,7 +74,7 @@ export function pythonSdkPage(): Promise<string> {
   const source = path.join(packageRoot, "clients/python/src");
   return page([
     "# Python SDK",
-    "The signatures of everything that the Python package exports. For an introduction, see the [Python guide](../guide/python.md). A `Duration` is a number of seconds or a `timedelta`. Signatures omit `self`, and `= ...` marks an argument that you can omit. The methods after `# asyncio:` have the signatures of their blocking variants.",
+    "The signatures of everything that the [Python package](../guide/python.md) exports. For brevity, they omit `self`, `-> None`, and `| None` if that is the default. `= ...` marks an argument that you can omit. An overloaded method appears in its most general form, and the methods after `# asyncio:` have the signatures of their blocking variants.",
     SHARED_NOTE,
     execFileSync("python3", [script, source], { encoding: "utf8" }),
   ]);
@@ -93,9 +82,9 @@ export function pythonSdkPage(): Promise<string> {
 
 /** The content of docs/reference/typescript-sdk.md. It reads the type declarations of the build. */
 export function typescriptSdkPage(): Promise<string> {
-  const entries = Object.entries(ENTRY_POINTS).map(([name, guide]) => {
-    const { types } = manifest.exports[`./${name as keyof typeof ENTRY_POINTS}`];
-    return { name: `taskmesh/${name}`, guide, file: path.join(packageRoot, types) };
+  const entries = Object.entries<Subject[]>(SUBJECTS).map(([name, subjects]) => {
+    const { types } = manifest.exports[`./${name as keyof typeof SUBJECTS}`];
+    return { name: `taskmesh/${name}`, subjects, file: path.join(packageRoot, types) };
   });
   const program = ts.createProgram(
     entries.map(({ file }) => file),
@@ -107,49 +96,67 @@ export function typescriptSdkPage(): Promise<string> {
   const supporting = supportingTypes(checker, exported);
   const codeOf = (symbol: ts.Symbol) =>
     declarationsOf(symbol).map((one) => signatureOf(checker, one, [...exported, ...supporting]));
-  const entryOf = (symbol: ts.Symbol) => [
-    `### ${headingOf(symbol)}`,
-    descriptionOf(symbol),
-    codeBlock(codeOf(symbol).map((code) => withComments(code, DESCRIBED.has(symbol.name)))),
-  ];
+  const entryOf = (symbol: ts.Symbol) => {
+    const code = codeOf(symbol).map((one) => withComments(one, DESCRIBED.has(symbol.name)));
+    return commentOf(symbol) + code.join("\n");
+  };
+  const sectionOf = ([title, guide, files]: Subject, symbols: readonly ts.Symbol[]) => {
+    const members = files.flatMap((file) => symbols.filter((one) => fileOf(one) === file));
+    const sources = new Set(members.map((one) => `[${fileOf(one)}.ts](${sourceOf(one)})`));
+    return [
+      `### ${title}`,
+      `[Guide](../guide/${guide}.md). Sources: ${[...sources].join(", ")}.`,
+      codeBlock(members.map(entryOf).join("\n\n")),
+    ];
+  };
   // Two entry points can declare the same alias.
   const listed = new Set<string>();
   const keyOf = (symbol: ts.Symbol) => codeOf(symbol).join();
 
-  const sections = modules.flatMap(({ name, guide, symbols }) => {
+  const sections = modules.flatMap(({ name, subjects, symbols }) => {
     const own = symbols.filter((symbol) => !listed.has(keyOf(symbol)));
-    const shared = symbols.filter((symbol) => !own.includes(symbol));
+    const shared = symbols.filter((one) => !own.includes(one)).map((one) => `\`${one.name}\``);
     for (const symbol of own) listed.add(keyOf(symbol));
+    const unplaced = own.find(
+      (one) => !subjects.some(([, , files]) => files.includes(fileOf(one))),
+    );
+    if (unplaced) throw new Error(`add "${fileOf(unplaced)}" to the SUBJECTS of ${name}`);
     return [
       `## ${name}`,
-      `See the [guide](../guide/${guide}).`,
-      own.map(linkTo).join(", "),
-      shared.length === 0 ? "" : `It also exports ${shared.map(linkTo).join(", ")}.`,
-      ...own.flatMap(entryOf),
+      shared.length === 0 ? "" : `It also exports ${shared.join(", ")}.`,
+      ...subjects.flatMap((subject) => sectionOf(subject, own)),
     ];
   });
   return page([
     "# TypeScript SDK",
-    `The signatures of everything that these entry points export: ${entries.map(({ name }) => `[\`${name}\`](#${name.replace("/", "")})`).join(", ")}. For brevity, properties omit \`readonly\`, and most optional ones \`| undefined\`.`,
+    "The signatures of everything that the package exports. For brevity, they omit `readonly` and most `| undefined`. `Types` stands for your application's `TaskTypes`, and `Inferred` for a definition that only guides inference.",
     SHARED_NOTE,
     ...sections,
     "## Supporting types",
-    "These types appear in the signatures above, but are not exported. Conditional types, which only guide inference, are omitted.",
-    codeBlock(supporting.flatMap(codeOf).map((code) => withComments(code, false))),
+    "These types appear in the signatures above, but are not exported.",
+    codeBlock(withComments(supporting.flatMap(codeOf).join("\n"), false)),
   ]);
 }
 
-const codeBlock = (parts: readonly string[]) => ["```ts", ...parts, "```"].join("\n");
+const codeBlock = (code: string) => ["```ts", code, "```"].join("\n");
 
-/** Returns an export's summary, with links to the page that explains it and to its source. */
-function descriptionOf(symbol: ts.Symbol): string {
+function declarationOf(symbol: ts.Symbol): ts.Declaration {
   const [declaration] = declarationsOf(symbol);
   if (declaration === undefined) throw new Error(`${symbol.name} has no declaration`);
-  const comment = ts.getJSDocCommentsAndTags(declaration).at(-1)?.getText() ?? "";
-  const guide = Object.entries(EXPLANATIONS).find(([, names]) => names.includes(symbol.name));
-  const built = path.relative(packageRoot, declaration.getSourceFile().fileName);
-  const source = built.replace(/^dist(.*)\.d\.ts$/, "../../src$1.ts");
-  return `${summaryOf(comment)} ${guide ? `See ${guide[0]}.` : ""} [Source](${source})`;
+  return declaration;
+}
+
+/** Returns the path of a symbol's source file, relative to the page. */
+function sourceOf(symbol: ts.Symbol): string {
+  const built = path.relative(packageRoot, declarationOf(symbol).getSourceFile().fileName);
+  return built.replace(/^dist(.*)\.d\.ts$/, "../../src$1.ts");
+}
+
+const fileOf = (symbol: ts.Symbol) => path.basename(sourceOf(symbol), ".ts");
+
+function commentOf(symbol: ts.Symbol): string {
+  const comment = ts.getJSDocCommentsAndTags(declarationOf(symbol)).at(-1);
+  return comment === undefined ? "" : `// ${summaryOf(comment.getText())}\n`;
 }
 
 /** Returns the first sentence of a doc comment, and any that gives a default. */
@@ -170,7 +177,7 @@ function summaryOf(comment: string): string {
 /** Shortens the comments in a declaration to their summaries, or removes them. */
 function withComments(code: string, keepsSummaries: boolean): string {
   return code.replace(/\/\*\*.*?\*\/\s*/gs, (comment) =>
-    keepsSummaries ? `/** ${summaryOf(comment.trim())} */\n` : "",
+    keepsSummaries ? `// ${summaryOf(comment.trim())}\n` : "",
   );
 }
 
@@ -187,7 +194,9 @@ function supportingTypes(checker: ts.TypeChecker, exported: ReadonlySet<ts.Symbo
     node.forEachChild(visit);
   };
   // The loop also visits the symbols that `visit` adds.
-  for (const symbol of found) declarationsOf(symbol).forEach(visit);
+  for (const symbol of found) {
+    if (!INFERRING.has(symbol.name)) declarationsOf(symbol).forEach(visit);
+  }
   return [...found].filter((symbol) => !exported.has(symbol)).sort(byName);
 }
 
@@ -221,27 +230,24 @@ function exportsOf(program: ts.Program, file: string): ts.Symbol[] {
     .sort((a, b) => rank(a) - rank(b) || byName(a, b));
 }
 
-/** Anchors ignore case, so `task` and `Task` need different headings. */
-function headingOf({ name, flags }: ts.Symbol): string {
-  return flags & ts.SymbolFlags.Function ? `function ${name}` : name;
-}
-
-function linkTo(symbol: ts.Symbol): string {
-  return `[\`${symbol.name}\`](#${headingOf(symbol).toLowerCase().replace(" ", "-")})`;
-}
-
 function signatureOf(
   checker: ts.TypeChecker,
   declaration: ts.Declaration,
   named: readonly ts.Symbol[],
 ): string {
+  if (isNamedType(declaration) && INFERRING.has(declaration.name.text)) {
+    const parameters = declaration.typeParameters?.map(({ name }) => name.text).join(", ");
+    return `type ${declaration.name.text}<${parameters}> = Inferred;`;
+  }
   const code = isDerived(declaration)
     ? expanded(checker, declaration, named)
     : `${ts.isVariableDeclaration(declaration) ? "const " : ""}${sourceText(checker, declaration)}`;
   return code
     .replace(/^(export )?(declare )?/gm, "")
     .replace(/^ *#private;\n/gm, "")
-    .replace(/\breadonly (?=(\w+|"[^"]+")(\??:| =)|\[\w+(:| in) )/g, "")
+    .replace(/\breadonly /g, "")
+    .replace(/^ *name = "\w+";\n/gm, "")
+    .replace(/(const )?\bTypes extends TaskTypes( = TaskTypes)?/g, "Types")
     .replace(/(?<=\w\?: ([^;{}]|\{[^{}]*\})*) \| undefined;/g, ";")
     .replace(/import\("[^"]+"\)\./g, "");
 }

@@ -1,11 +1,11 @@
 // Runs the conformance cases and the guide's order example against both SDKs.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { readFileSync } from "node:fs";
 import path from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
 import { cli, waitForExit, packageRoot, plainEnvironment } from "../../support/built-cli.js";
+import { expectQuotes } from "../docs/code-blocks.js";
 import { PythonPackage } from "../languages/python-package.js";
 import { MeshProcess } from "../../support/mesh-process.js";
 import { startMesh } from "../../support/start-mesh.js";
@@ -111,8 +111,7 @@ test.for([
   ["order.ts", process.execPath, "--import", "taskmesh/typescript", "order.ts"],
   ["order.py", python.interpreter, "-B", "-m", "taskmesh", "worker", "-A", "order"],
 ] as const)("%s runs as printed in the guide", async ([file, program, ...args], context) => {
-  const guide = readFileSync(path.join(packageRoot, "docs/guide/steps.md"), "utf8");
-  expect(guide).toContain(readFileSync(path.join(EXAMPLES, file), "utf8"));
+  expectQuotes("guide/steps.md", file.endsWith(".py") ? "python" : "ts", file);
   if (program === python.interpreter) python.skipIfMissing(context);
   const env = plainEnvironment({ TASKMESH_NODES: address });
   const worker = spawn(program, args, { cwd: EXAMPLES, env });

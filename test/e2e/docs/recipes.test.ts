@@ -14,7 +14,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { startTestMesh, type TestMesh } from "taskmesh/testing";
 import { hasPostgres, startPostgres } from "../../../bench/systems/postgres.js";
 import { buildCli, packageRoot } from "../../support/built-cli.js";
-import { codeBlocks } from "./code-blocks.js";
+import { codeBlocks, expectQuotes } from "./code-blocks.js";
 import { ShellCommand } from "./shell-command.js";
 
 const programsFolder = path.join(packageRoot, "docs/examples/recipes");
@@ -42,10 +42,8 @@ function run(
   return new ShellCommand(`set -e\n${codeBlockOf(recipe, "sh")}`, cwd, env).expectExit();
 }
 
-test.for(recipes)("%s: the page shows the program's file", (recipe) => {
-  expect(codeBlockOf(recipe, "ts")).toBe(
-    readFileSync(path.join(programsFolder, `${recipe}.ts`), "utf8"),
-  );
+test.for(recipes)("%s: the page quotes the program's file", (recipe) => {
+  expectQuotes(`recipes/${recipe}.md`, "ts", `recipes/${recipe}.ts`);
 });
 
 test.for(recipes.filter((recipe) => !["webhooks", "mail-after-commit", "nestjs"].includes(recipe)))(
@@ -76,7 +74,10 @@ test("nestjs: the program compiles, and its job runs on the mesh", async () => {
     symlinkSync(path.join(packageRoot, "node_modules", name), path.join(modules, name));
   }
   writeFileSync(path.join(project, "package.json"), '{ "type": "module" }');
-  writeFileSync(path.join(project, "nestjs.ts"), codeBlockOf("nestjs", "ts"));
+  writeFileSync(
+    path.join(project, "nestjs.ts"),
+    readFileSync(path.join(programsFolder, "nestjs.ts")),
+  );
 
   expect(await run("nestjs", {}, project)).toBe(codeBlockOf("nestjs", "text"));
   const client = await mesh.connect();

@@ -10,8 +10,8 @@ import { ShellCommand } from "./shell-command.js";
 const folder = path.join(packageRoot, "docs/examples");
 const blocks = (language: string) => codeBlocks("guide/retries.md", language);
 
-test("the page shows the program's file", () => {
-  expect(blocks("ts")[0]).toBe(readFileSync(path.join(folder, "retries.ts"), "utf8"));
+test("the page quotes the program's file", () => {
+  expect(readFileSync(path.join(folder, "retries.ts"), "utf8")).toContain(blocks("ts")[0]);
 });
 
 test("the program prints the page's output", { timeout: 300_000 }, async () => {

@@ -6,7 +6,7 @@ import { expect, onTestFinished, test, type TestContext } from "vitest";
 import { startTestMesh } from "taskmesh/testing";
 import { hasPostgres, startPostgres } from "../../../bench/systems/postgres.js";
 import { packageRoot } from "../../support/built-cli.js";
-import { codeBlocks } from "../docs/code-blocks.js";
+import { codeBlocks, expectQuotes } from "../docs/code-blocks.js";
 import { ShellCommand } from "../docs/shell-command.js";
 import { FIXTURE_TESTS, HOST_TESTS, PythonPackage, RUN_TIMEOUT_MS } from "./python-package.js";
 
@@ -47,7 +47,7 @@ test("the Django recipe prints the page's output", { timeout: RUN_TIMEOUT_MS }, 
   python.skipIfMissing(context);
   const blocks = (language: string) => codeBlocks("recipes/django.md", language);
   const folder = path.join(packageRoot, "docs/examples/recipes");
-  expect(blocks("python")).toEqual([readFileSync(path.join(folder, "signup.py"), "utf8")]);
+  expectQuotes("recipes/django.md", "python", "recipes/signup.py");
   const mesh = await startTestMesh();
   onTestFinished(() => mesh.stop());
   const env = {
@@ -64,8 +64,8 @@ test("the Django recipe prints the page's output", { timeout: RUN_TIMEOUT_MS }, 
 test("the retry example prints the page's output", { timeout: RUN_TIMEOUT_MS }, async (context) => {
   python.skipIfMissing(context);
   const blocks = (language: string) => codeBlocks("guide/retries.md", language);
-  const [program = ""] = blocks("python");
-  expect(program).toBe(readFileSync(path.join(packageRoot, "docs/examples/retries.py"), "utf8"));
+  const program = readFileSync(path.join(packageRoot, "docs/examples/retries.py"), "utf8");
+  expect(program).toContain(blocks("python")[0]);
   // The program writes to its working directory.
   const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-retries-"));
   onTestFinished(() => rmSync(folder, { recursive: true }));
@@ -76,7 +76,7 @@ test("the retry example prints the page's output", { timeout: RUN_TIMEOUT_MS }, 
     TASKMESH_NODES: mesh.nodes[0],
     PATH: [path.dirname(python.interpreter), process.env["PATH"]].join(path.delimiter),
   };
-  const [, worker = "", client = ""] = blocks("sh");
+  const [worker = "", client = ""] = (blocks("sh")[1] ?? "").split("\n");
 
   await new ShellCommand(worker, folder, env).waitForOutput("takes tasks");
 
