@@ -4,7 +4,6 @@ import asyncio
 import gc
 import hashlib
 import json
-import math
 import os
 import signal
 import socket
@@ -768,8 +767,7 @@ class Topic:
 
 
 @pytest.fixture(params=["", "topics-"], ids=["without a key prefix", "with a key prefix"])
-def topic(request, monkeypatch):
-    monkeypatch.setattr(exchanges, "TABLE_TTL_SECONDS", math.inf)
+def topic(request):
     with connect(request.param) as broker:
         yield Topic(uuid.uuid4().hex[:8], broker)
 
@@ -809,16 +807,27 @@ def test_a_publish_does_not_follow_a_binding_that_has_expired(topic, monkeypatch
     assert topic.publish() == ["a", "b"]
     monkeypatch.setattr(exchanges, "BINDING_TTL_SECONDS", 0.05)
     topic.bind("b", expires=True)
-    eventually(lambda: len(topic.other.read_table(mesh.store, topic.name).keys) == 1)
+    eventually(lambda: len(topic.other.read_bindings(mesh.store, topic.name)) == 1)
     assert topic.publish() == ["a"]
 
 
-def test_a_publish_soon_follows_a_binding_of_the_previous_release(topic, monkeypatch):
+def test_a_publish_follows_a_binding_that_is_a_plain_write(topic):
+    """Release 0.6 stores bindings that way."""
     topic.bind("a")
     assert topic.publish() == ["a"]
-    [key] = topic.other.read_table(mesh.store, topic.name).keys.values()
+    prefix = f'kombu:"{topic.broker.transport.broker.key_prefix}{topic.name}"'
+    [key] = mesh.store.scan("celery", prefix)
     mesh.store.set("celery", key.replace('-a"]', '-b"]'), "1")
-    monkeypatch.setattr(exchanges, "TABLE_TTL_SECONDS", 0)
+    assert topic.publish() == ["a", "b"]
+
+
+def test_a_publish_follows_a_binding_that_replaces_one_for_another_key(topic):
+    other = ("sms.*", r"^sms\..*?$", f"{topic.name}-c")
+    topic.bind("a")
+    topic.other.bind(mesh.store, topic.name, other)
+    assert topic.publish() == ["a"]
+    topic.other.unbind(mesh.store, topic.name, other)
+    topic.bind("b")
     assert topic.publish() == ["a", "b"]
 
 

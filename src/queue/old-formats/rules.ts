@@ -57,4 +57,6 @@ export const RULE = {
   COUNTED_CHUNKS: 9,
   /** A listed task keeps the stamp of its submission. */
   STAMPS: 9,
+  /** A condition can test all the variables with a prefix. */
+  PREFIX_TESTS: 9,
 } as const;

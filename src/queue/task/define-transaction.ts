@@ -433,10 +433,14 @@ class Definer {
         if (kind.value.otherParentThan)
           this.#checkTask(kind.value.otherParentThan, "condition.otherParentThan");
         return;
-      case "variable":
-        this.#checkVariable(kind.value.variable, "condition.variable");
-        this.#footprint.bytes += kind.value.linksTo?.length ?? 0;
+      case "variable": {
+        const { variable, linksTo = "", prefixCount = 0 } = kind.value;
+        this.#checkVariable(variable, "condition.variable");
+        requireThat(prefixCount <= LIMITS.queries, "condition.prefixCount", COUNT_RULE);
+        this.#footprint.items += prefixCount;
+        this.#footprint.bytes += linksTo.length;
         return;
+      }
       case "anyTask":
         checkStates(kind.value.states, "condition.anyTask");
         return;
@@ -499,6 +503,7 @@ const LISTING_RULE = "is required for a rank, a placement or a parentage";
 const EXTERNAL_ID_RULE = `must have 1 to ${LIMITS.externalIdLength} characters`;
 const SORT_KEY_RULE = `must have at most ${LIMITS.externalIdLength} characters`;
 const ERROR_RULE = `must have at most ${LIMITS.errorLength} characters in each field`;
+const COUNT_RULE = `must be at most ${LIMITS.queries}`;
 const RANK_RULE = `must be at most ${LIMITS.rank}`;
 
 function missing(field: string): QueueError {

@@ -160,7 +160,7 @@ export class TransactionEncoder {
           this.#variable(kind.value.variable);
           w.optional(kind.value.revision);
           w.optional(kind.value.atLeast).boolean(kind.value.permanent);
-          w.optional(kind.value.linksTo);
+          w.optional(kind.value.linksTo).optional(kind.value.prefixCount);
           break;
         case "anyTask":
           w.array(ANY_TASK_TEST.LENGTH)

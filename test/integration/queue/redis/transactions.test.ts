@@ -116,6 +116,28 @@ describe("conditions", () => {
     expect((await mesh.run([], { conditions: [is.variable("count")] })).applied).toBe(false);
   });
 
+  it("on a prefix hold until one of its variables is written, deleted or expires", async () => {
+    mesh.store.log.version = 9;
+    await mesh.run([change.set("a/1", "1"), change.set("a/2", "1", { ttlMs: 10 })]);
+    const holdsAfter = async (...changes: Transaction["changes"]): Promise<boolean> => {
+      const { variables } = await mesh.query(queries.variables({ key: "a/" }));
+      const revision = Math.max(0, ...variables.map((one) => one.revision));
+      await mesh.run(changes);
+      const conditions = [is.variable("a/", { prefixCount: variables.length, revision })];
+      mesh.atMs += 2;
+      return (await mesh.run([], { conditions })).applied;
+    };
+
+    expect(await holdsAfter(change.set("a", "1"), change.set("b/1", "1"))).toBe(true);
+    expect(await holdsAfter(change.set("a/3", "1"))).toBe(false);
+    expect(await holdsAfter(change.set("a/3"), change.set("a/4", "1"))).toBe(false);
+    expect(await holdsAfter(change.set("a/4"))).toBe(false);
+    expect(await holdsAfter()).toBe(false);
+    expect(await holdsAfter(change.set("c", "1"))).toBe(true);
+    mesh.store.log.version = 8;
+    expect(await holdsAfter()).toBe(false);
+  });
+
   it("of a branch see earlier changes, and an exit skips only the enclosing list", async () => {
     const tag = (n: number) => change.reportVariable("k", n);
     const { reports } = await mesh.run([
@@ -558,6 +580,7 @@ describe("a change for each task", () => {
 
     const found = await mesh.task(1);
     expect(found).toMatchObject({ state: PENDING, rerunAfter: found?.task?.fence });
+    expect(found?.task?.attempts).toBe(1);
     expect(await mesh.task(2)).toMatchObject({ state: DEAD, rerunAfter: undefined });
   });
 
@@ -589,6 +612,7 @@ describe("an invalid transaction", () => {
     ["condition.kind", { conditions: [{ negated: false, kind: undefined }] }],
     ["condition.anyTask", { conditions: [is.anyTask(TaskState.UNSPECIFIED)] }],
     ["condition.variable", { conditions: [is.variable("")] }],
+    ["condition.prefixCount", { conditions: [is.variable("k", { prefixCount: 1_001 })] }],
     ["cancel", change.cancel({})],
     ["delete.task.id", change.delete("short")],
     ["submit.request.id", change.submit({ id: idOf(1) }, { numbered: true })],

@@ -219,7 +219,12 @@ export class ModelTransaction {
     if (placement.kind?.$case === "release") {
       task.park &&= { ...task.park, held: false };
       if (tasks.mayUnpark(task)) tasks.unpark(task);
-    } else if (!task.isFinished || tasks.revive(task)) this.#place(task, placement);
+      return;
+    }
+    const { attempts } = task;
+    if (task.isFinished && !tasks.revive(task)) return;
+    if (this.#current !== undefined) task.attempts = attempts;
+    this.#place(task, placement);
   }
 
   #place(task: Task, { kind }: Placement): void {

@@ -13,11 +13,10 @@ import logging
 import re
 import threading
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from time import monotonic
 from typing import Any
 
 from ..client.base import Client
@@ -31,19 +30,15 @@ from ..errors import (
     warn_once,
 )
 from ..gen.query_pb2 import Query, VariableRange
-from ..gen.transaction_pb2 import Branch, Change, Condition, Transaction
+from ..gen.transaction_pb2 import Branch, Change, Condition, Transaction, VariableRef, VariableTest
 from ..transport.forks import PerProcess
 from ..transport.writer import RETRY_SECONDS
-from .conditions import exists, missing
+from .conditions import unchanged
 
 logger = logging.getLogger(__package__)
 
 PREFIX = "kombu:"
-#: The variable that is written whenever any exchange gets a new binding.
-ADDED = f"{PREFIX}binding-added"
 MAX_CACHED_TABLES = 1_000
-#: Limits how long a publisher overlooks a binding that release 0.6 has stored, without `ADDED`.
-TABLE_TTL_SECONDS = 5.0
 MAX_NOTICE_BYTES = 1_048_576
 #: Beyond this, a local queue drops its oldest message.
 MAX_LOCAL_MESSAGES = 100_000
@@ -60,11 +55,9 @@ FANOUT: Binding = ("", None, "")
 class Table:
     """The bindings of an exchange when they were read."""
 
-    #: The variable of each binding.
-    keys: Mapping[Binding, str]
-    #: Holds until a binding is added.
-    no_additions: Condition
-    read_at: float = field(default_factory=monotonic)
+    bindings: Sequence[Binding]
+    #: Hold as long as the stored bindings are the same.
+    conditions: Sequence[Condition]
 
 
 @dataclass
@@ -85,7 +78,7 @@ class Exchanges:
         #: The keys of the bindings that this process renews.
         self._expiring: set[str] = set()
         self._renewal: Future[None] | None = None
-        self._tables: dict[str, Table] = {}
+        self._tables: dict[str, Table | None] = {}
         self.local: dict[str, LocalQueue] = {}
         self._subscription: Subscription | None = None
         self._lock = threading.Lock()
@@ -119,10 +112,16 @@ class Exchanges:
         return key
 
     def _write_of(self, key: str) -> Transaction:
-        ttl = BINDING_TTL_SECONDS if key in self._expiring else None
-        if_new = Branch(conditions=[missing(key)], changes=[Store.set_change(ADDED, "1")])
-        changes = [Change(branch=if_new), Store.set_change(key, "1", ttl)]
-        return Transaction(queue=self._queue, changes=changes)
+        if key in self._expiring:
+            change = Store.set_change(key, "1", BINDING_TTL_SECONDS)
+        else:
+            # Every process declares its bindings, and a write outdates the tables of all publishers.
+            is_permanent = VariableTest(variable=VariableRef(key=key), permanent=True)
+            is_new = Condition(negated=True, variable=is_permanent)
+            change = Change(
+                branch=Branch(conditions=[is_new], changes=[Store.set_change(key, "1")])
+            )
+        return Transaction(queue=self._queue, changes=[change])
 
     async def _bind_later(self, key: str) -> None:
         while key in self._postponed:
@@ -141,44 +140,28 @@ class Exchanges:
                         await self._store._transact(self._write_of(key))
 
     def cached_table(self, exchange: str) -> Table | None:
-        """It can be outdated, so a publish that uses it needs `conditions_for`."""
-        table = self._tables.get(exchange)
-        return table if table and monotonic() - table.read_at < TABLE_TTL_SECONDS else None
+        """It can be outdated, so a publish that uses it needs its conditions."""
+        return self._tables.get(exchange)
 
-    def read_table(self, store: Store, exchange: str) -> Table:
-        with self._requiring_access():
-            table = self._read_table(store, self._scoped(exchange))
-            if not table.keys and self._key_prefix:
-                # A stored binding may lack the key prefix. It still leads to this application's queue.
-                table = Table(self._read_table(store, exchange).keys, table.no_additions)
+    def read_bindings(self, store: Store, exchange: str) -> list[Binding]:
+        conditions: list[Condition] = []
+        # A stored binding may lack the key prefix. It still leads to this application's queue.
+        for prefix in map(_binding_prefix, dict.fromkeys([self._scoped(exchange), exchange])):
+            postponed = [key for key in self._postponed.copy() if key.startswith(prefix)]
+            selector = VariableRange(key=prefix, is_prefix=True, limit=PAGE_SIZE)
+            with self._requiring_access():
+                [page] = store.query(self._queue, [Query(variables=selector)])
+            conditions.append(unchanged(prefix, self._queue, page.variables))
+            is_whole = not page.HasField("next_after")
+            stored = (
+                (v.key for v in page.variables) if is_whole else store.scan(self._queue, prefix)
+            )
+            if bindings := [tuple(json.loads(key[len(prefix) :])) for key in (*stored, *postponed)]:
+                break
         if len(self._tables) >= MAX_CACHED_TABLES:
             self._tables.clear()
-        self._tables[exchange] = table
-        return table
-
-    def _read_table(self, store: Store, exchange: str) -> Table:
-        prefix = _binding_prefix(exchange)
-        postponed = [key for key in self._postponed.copy() if key.startswith(prefix)]
-        ranges = (
-            VariableRange(key=ADDED),
-            VariableRange(key=prefix, is_prefix=True, limit=PAGE_SIZE),
-        )
-        added, page = store.query(self._queue, [Query(variables=one) for one in ranges])
-        is_partial = page.HasField("next_after")
-        stored = store.scan(self._queue, prefix) if is_partial else (v.key for v in page.variables)
-        return Table(
-            {tuple(json.loads(key.removeprefix(prefix))): key for key in [*stored, *postponed]},
-            exists(ADDED, self._queue, revision=added.variables[0].revision)
-            if added.variables
-            else missing(ADDED, self._queue),
-        )
-
-    def conditions_for(self, table: Table, used: Sequence[Binding]) -> list[Condition]:
-        """They hold as long as a new table would have the same matches for a routing key.
-
-        Each match is tested, because a binding that expires writes nothing.
-        """
-        return [table.no_additions, *(exists(table.keys[one], self._queue) for one in used)]
+        self._tables[exchange] = Table(bindings, conditions) if is_whole and not postponed else None
+        return bindings
 
     def bound_queues(self) -> set[str]:
         """Also those of applications with another key prefix."""

@@ -115,7 +115,7 @@ class RoutingChannel(virtual.Channel):
                 self.queue_unbind(queue, exchange, key)
 
     def get_table(self, exchange: str) -> list[Binding]:
-        return list(self.broker.exchanges.read_table(self.store, exchange).keys)
+        return self.broker.exchanges.read_bindings(self.store, exchange)
 
     def count_pending(self, queue: str) -> int:
         return backlog.count(self.store, self.broker.name_of(queue))
@@ -185,12 +185,13 @@ class RoutingChannel(virtual.Channel):
     def _submit_by_cached_table(self, exchange: str, key: str, message: Any) -> bool:
         """Saves a read. Returns whether the table was current and the message is stored."""
         table = self.broker.exchanges.cached_table(exchange)
-        if table is None or FANOUT in table.keys or not (matches := _matches(table.keys, key)):
+        if table is None or FANOUT in table.bindings:
             return False
-        conditions = self.broker.exchanges.conditions_for(table, matches)
+        if not (matches := _matches(table.bindings, key)):
+            return False
         # The queue that rejects the message may no longer be bound.
         with suppress(RefusedError):
-            return self._submit(_queues_of(matches), message, conditions)
+            return self._submit(_queues_of(matches), message, table.conditions)
         return False
 
     def _route_by_new_table(self, exchange: str, key: str, message: Any) -> None:

@@ -152,9 +152,23 @@ tests[TEST_KIND.TASK] = function(
   return parent_id ~= nil and parent_id ~= find(other_than)
 end
 
+local function has_variables(prefix, count, max_revision)
+  local keys = redis.call("ZRANGEBYLEX", KEY.VARIABLES, "[" .. prefix, "(" .. prefix .. "\255", "LIMIT", 0, count + 1)
+  if #keys ~= count then return false end
+  for _, key in ipairs(keys) do
+    local variable = read_variable(key)
+    if not variable or variable[VARIABLE.REVISION] > max_revision then return false end
+  end
+  return true
+end
+
 --- @unpacks VARIABLE_TEST
-tests[TEST_KIND.VARIABLE] = function(_, _, ref, revision, at_least, is_permanent, links_to)
-  local variable, until_ms = read_variable((key_of(ref)))
+tests[TEST_KIND.VARIABLE] = function(_, _, ref, revision, at_least, is_permanent, links_to, prefix_count)
+  local key = key_of(ref)
+  if key and prefix_count and entry[ENTRY.VERSION] >= RULE.PREFIX_TESTS then
+    return has_variables(key, prefix_count, revision or math.huge)
+  end
+  local variable, until_ms = read_variable(key)
   return variable ~= nil
     and (not revision or variable[VARIABLE.REVISION] == revision)
     and (not at_least or (counter_value(variable) or -math.huge) >= at_least)
@@ -375,9 +389,13 @@ changes[CHANGE_KIND.EDIT] = function(
     if parentage.is_ready(state) then parentage.wake(entry, id) end
   elseif not is_finished(state) or not key_conflict(state) then
     if is_finished(state) then
+      local attempts = state[ATTEMPTS]
       revive(entry, id, state)
-      -- The caller has not seen the task, so it can store nothing about the attempts so far.
-      if current_id then listings.set(state.listing, LISTING.RERUN_AFTER, state[FENCE]) end
+      -- The caller has not seen the task, so it can store nothing about the attempts so far. The task keeps counting them.
+      if current_id then
+        state[ATTEMPTS] = attempts
+        listings.set(state.listing, LISTING.RERUN_AFTER, state[FENCE])
+      end
     end
     place(state, placement)
     mark_changed(entry, id)
