@@ -6,7 +6,7 @@ import { deleteTask, edit, exists, inState, not, stopWhen, when } from "./change
 import { releaseClaim } from "./deduplication.js";
 import { childrenOf, unprocessedChildren } from "./dependencies.js";
 import { ownedByScheduler } from "./errors.js";
-import { type Job, JOB_STATES, stateOf } from "./job-format.js";
+import { type Job, stateOf } from "./job-format.js";
 import { isUnchanged } from "./job-updates.js";
 import type { MeshQueue } from "./mesh-queue.js";
 import { isNextIteration } from "./schedulers.js";
@@ -64,34 +64,35 @@ class Removal {
 /** Removes a job without reading it. Returns false if it is active, or has relatives or no stamp (see `stampOf`). */
 async function removeUnread(queue: MeshQueue, jobId: string): Promise<boolean> {
   const ref = queue.jobRef(jobId);
-  const eventIf = (condition: Condition, prev: string): Change =>
-    stopWhen([condition], queue.publish({ event: "removed", jobId, prev }));
-  const events = [...JOB_STATES].map(([state, name]) =>
-    eventIf(exists(inState(ref, state)), name === "waiting" ? "wait" : name),
+  const { PENDING, DELAYED, COMPLETED, DEAD } = TaskState;
+  const removed = (prev: string): Change => queue.publish({ event: "removed", jobId, prev });
+  const event = when(
+    [],
+    stopWhen([exists(inState(ref, COMPLETED))], removed("completed")),
+    stopWhen([exists(inState(ref, DEAD))], removed("failed")),
+    stopWhen([exists(inState(ref, DELAYED))], removed("delayed")),
+    stopWhen([exists(ref, { ranked: true })], removed("prioritized")),
+    removed("wait"),
   );
-  const prioritized = exists(inState(ref, TaskState.PENDING), { ranked: true });
+  const removable = inState(ref, PENDING, DELAYED, COMPLETED, DEAD);
   const conditions = [
-    exists(ref, { maxStamp: Number.MAX_SAFE_INTEGER }),
     not(exists(ref, { related: true })),
-    not(exists(inState(ref, TaskState.RUNNING))),
+    exists(removable, { maxStamp: Number.MAX_SAFE_INTEGER }),
   ];
-  const changes = [when([], eventIf(prioritized, "prioritized"), ...events), deleteTask(ref)];
-  const { applied, found } = await queue.transact(changes, { conditions });
+  const { applied, found } = await queue.transact([event, deleteTask(ref)], { conditions });
   return applied || found[0]?.state === TaskState.UNSPECIFIED;
 }
 
 /**
- * Returns false if the job or one of the children to remove is active.
- * @param isAlone false for concurrent removals. They share a read, which keeps them in order.
+ * Returns false if the job or one of the children to remove is active. A job that needs no read can overtake the
+ * removal of one that does, but no other job depends on it.
  */
 export async function removeJob(
   queue: MeshQueue,
   jobId: string,
   withChildren: boolean,
-  isAlone = true,
 ): Promise<boolean> {
-  const mayRemoveUnread = isAlone && queue.session.meshVersion >= VERSION_9;
-  if (mayRemoveUnread && (await removeUnread(queue, jobId))) return true;
+  if (queue.session.meshVersion >= VERSION_9 && (await removeUnread(queue, jobId))) return true;
   for (;;) {
     const job = await queue.findJob(jobId);
     if (job === undefined) return true;

@@ -1,5 +1,4 @@
 // BullMQ's calls that add, change and remove jobs.
-import { setImmediate as nextTurn } from "node:timers/promises";
 import type { JobJson, JobProgress, MinimalJob, ParentKeyOpts, RetryOptions } from "bullmq";
 import { TaskState } from "../../../gen/mesh/v1/task.js";
 import { monotonicMs } from "../../../worker/attempts/real-time.js";
@@ -20,8 +19,6 @@ import { JobReadCalls } from "./job-reads.js";
 
 export abstract class JobChangeCalls extends JobReadCalls {
   readonly #additions = new Additions(this.meshQueue, this.calls);
-  /** The calls of `remove` in flight. */
-  #removals = 0;
 
   // Adding
 
@@ -126,15 +123,12 @@ export abstract class JobChangeCalls extends JobReadCalls {
 
   remove(id: string | number, removeChildren: boolean): Promise<number> {
     const jobId = String(id);
-    this.#removals += 1;
-    const removal = this.calls.plan(jobId, "remove", async (queue) => {
-      await nextTurn();
+    return this.calls.plan(jobId, "remove", async (queue) => {
       // BullMQ removes an active job if its lock has expired.
       if ((queue.held.get(jobId)?.lockedUntilMs ?? Infinity) < monotonicMs())
         await (await Transitions.of(queue, jobId, undefined, "removeJob")).remove();
-      return Number(await removeJob(queue, jobId, removeChildren, this.#removals === 1));
+      return Number(await removeJob(queue, jobId, removeChildren));
     });
-    return removal.finally(() => (this.#removals -= 1));
   }
 
   removeUnprocessedChildren(jobId: string): Promise<void> {
