@@ -41,7 +41,7 @@ export class WorkerView {
     const workers = leadership.leader?.workers;
     if (workers === undefined) return [];
     // A worker that has been silent since before the election is known only by its tasks.
-    const ids = new Set([...Array.from(workers.all(), ({ id }) => id), ...machine.table.nodes()]);
+    const ids = new Set([...workers.listed().map(({ id }) => id), ...machine.table.nodes()]);
     return [...ids]
       .filter(isExternalWorker)
       .sort()

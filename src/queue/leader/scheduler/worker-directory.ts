@@ -136,6 +136,13 @@ export class WorkerDirectory {
     return this.#workers.values();
   }
 
+  /** Omits the external workers that have shut down cleanly. They stay only until their leases expire. */
+  listed(): AttachedWorker[] {
+    const hasStopped = (worker: AttachedWorker): boolean =>
+      !worker.connected && worker.running === 0 && this.isDraining(worker);
+    return [...this.all()].filter((one) => !(isExternalWorker(one.id) && hasStopped(one)));
+  }
+
   get(id: string): AttachedWorker | undefined {
     return this.#workers.get(id);
   }
@@ -335,7 +342,7 @@ export class WorkerDirectory {
     const freeSlotsById = new Map(
       this.offers(policy).map(({ worker, freeSlots }) => [worker.id, freeSlots]),
     );
-    return Array.from(this.#workers.values(), (worker) => ({
+    return this.listed().map((worker) => ({
       node: worker,
       state: this.stateOf(worker),
       acceptsWork: this.acceptsWork(worker),
