@@ -120,6 +120,8 @@ export class Consumer implements Holder {
     this.#isAutomatic = AUTOMATIC_TOKEN.test(token);
     let fetched: Fetched | undefined;
     while (fetched === undefined) fetched = await this.#tryFetch(token, isInterrupted);
+    // Until the leader knows of the pause, the application's next call could make it fill the slot.
+    if (!this.#isAutomatic) await this.#intake.confirmCapacity();
     return fetched;
   }
 

@@ -83,6 +83,11 @@ export class Intake {
     for (const lane of this.#lanes) lane.pause(waitMs);
   }
 
+  /** See `MeshWorker.confirmCapacity`. */
+  async confirmCapacity(): Promise<void> {
+    await Promise.all(this.#lanes.flatMap((lane) => lane.confirmCapacity() ?? []));
+  }
+
   /** Pauses if BullMQ does not ask for a job right away, as it does unless the worker was paused. */
   pauseUnlessPulled(): void {
     const startCount = this.#startCount;

@@ -137,6 +137,10 @@ export class Lane {
     this.#runner.handBackWaiting(UNSTARTED);
   }
 
+  confirmCapacity(): Promise<void> | undefined {
+    return this.#worker?.confirmCapacity();
+  }
+
   /** Starts the oldest task, if one may start. */
   start(): Attempt | undefined {
     for (let assign = this.#nextStartable(); assign !== undefined; assign = this.#nextStartable()) {

@@ -190,9 +190,9 @@ export class WorkerAgent {
     this.#outbox.resend();
   }
 
-  /** Requests a lease and a permit now, as a worker must after a new hello or after it was idle. */
-  renewLease(): void {
-    this.#sendKeepalive();
+  /** Requests a lease and a permit now, as a worker must after a new hello or after it was idle. See `#sendKeepalive`. */
+  renewLease(): number | undefined {
+    return this.#sendKeepalive();
   }
 
   /** The worker has joined a mesh with a different log, so the indexes that it remembers are invalid. */

@@ -22,6 +22,7 @@ import { StallWatch } from "../../../worker/agent/stall-watch.js";
 import { WorkerAgent, type LeaderChannel } from "../../../worker/agent/worker-agent.js";
 import type { TaskAssignment } from "../../../worker/attempts/executor/attempt.js";
 import type { FailedResult } from "../../../worker/attempts/executor/executor.js";
+import { Waiters } from "../../../worker/attempts/executor/waiters.js";
 import { machineMs } from "../../../worker/attempts/builtins.js";
 import { WITNESS_WAIT_MS } from "../../../worker/presence/presence-streams.js";
 import { SharedCell } from "../../../worker/protocol/shared-cell.js";
@@ -45,6 +46,8 @@ const STEADY_AFTER_MS = 1_000;
 const STEADY_AFTER_LONE_TASK_MS = 100;
 const REPORTED_STALL_MS = 1_000;
 const STUCK_LOG_INTERVAL_MS = 60_000;
+/** How long a caller waits for the leader to confirm a hello. It limits the delay during an outage. */
+const CONFIRMATION_TIMEOUT_MS = 1_000;
 const STDERR_FD = 2;
 const SESSION_BYTES = 8;
 /** How long one call of a handler looks for a leader. The caller retries. */
@@ -112,6 +115,9 @@ export class MeshWorker {
   #draining = false;
   /** The availability that the last hello announced. */
   #announced: Availability | undefined;
+  /** The sequence of the keepalive that follows that hello, until its grant confirms both. */
+  #unconfirmedSequence: number | undefined;
+  readonly #onConfirmed = new Waiters();
   #stuckLoggedAtMs = Number.NEGATIVE_INFINITY;
   /** The failure of a whole batch is reported for each of its tasks, but logged once. */
   #loggedBatchId: number | undefined;
@@ -190,6 +196,12 @@ export class MeshWorker {
     this.#announceAvailability();
   }
 
+  /** Resolves once the leader knows the capacity. A call to the leader can overtake the worker's stream. */
+  async confirmCapacity(): Promise<void> {
+    if (this.#unconfirmedSequence !== undefined)
+      await this.#onConfirmed.wait(CONFIRMATION_TIMEOUT_MS);
+  }
+
   /**
    * Stops taking tasks, gives running ones `graceMs` to finish, and waits for the mesh to acknowledge their
    * outcomes.
@@ -232,7 +244,7 @@ export class MeshWorker {
   #announceAvailability(): void {
     if (isDeepStrictEqual(this.#availability, this.#announced)) return;
     this.#resendHello();
-    this.#agent?.renewLease();
+    this.#unconfirmedSequence = this.#agent?.renewLease();
   }
 
   /**
@@ -308,6 +320,10 @@ export class MeshWorker {
   }
 
   #handleLease(grant: LeaseGrant): void {
+    if (grant.sequence >= (this.#unconfirmedSequence ?? 0)) {
+      this.#unconfirmedSequence = undefined;
+      this.#onConfirmed.wake();
+    }
     // A task may have arrived since the keepalive was sent.
     const idleMs = grant.idleMs !== undefined && this.#paceRequest() ? grant.idleMs : undefined;
     this.#isResting = idleMs !== undefined;
