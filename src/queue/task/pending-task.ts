@@ -63,6 +63,10 @@ export function placeOfSubmission(rank: number, index: number, position: number)
   return `1${padded(rank, 7)}1${padded(index, 12)}${padded(position, 6)}`;
 }
 
+export function rankOfPlace(place: string): number {
+  return Number(place.slice(1, 8));
+}
+
 export function adjacentPlace(place: Place, step: 1 | -1): Place {
   return typeof place === "string" ? String(BigInt(place) + BigInt(step)) : place + step;
 }

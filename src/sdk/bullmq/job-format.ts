@@ -121,6 +121,8 @@ export interface Job extends Pick<
   /** JSON text. */
   readonly data: string;
   readonly changes: JobChanges;
+  /** The source of `changes`, if they were read. */
+  readonly variables?: FoundTask["variables"];
 }
 
 /** A job that is about to be added. */

@@ -157,9 +157,6 @@ export async function changePriority(
   const [externalId] = await change();
   // Only a listed task has a rank.
   if (externalId?.value === "") await findListedJob(queue, jobId).then(change);
-  // A retry is placed by the worker's copy of the job.
-  const held = queue.held.get(jobId);
-  if (held !== undefined) held.job = { ...held.job, changes: { ...held.job.changes, priority } };
 }
 
 export function retryJob(

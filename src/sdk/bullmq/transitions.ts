@@ -2,15 +2,10 @@
 // transaction, which the attempt's fence guards.
 import type { KeepJobs, MoveToWaitingChildrenOpts } from "bullmq";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
+import { VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import { type TaskError, TaskState } from "../../gen/mesh/v1/task.js";
-import type {
-  AttemptEnd,
-  Change,
-  Placement,
-  TaskRef,
-  TrimChange,
-} from "../../gen/mesh/v1/transaction.js";
+import type { AttemptEnd, Change, TaskRef, TrimChange } from "../../gen/mesh/v1/transaction.js";
 import { UnavailableError } from "../../rpc/calls/client-errors.js";
 import {
   atEnd,
@@ -19,7 +14,9 @@ import {
   cappedMs,
   deleteTask,
   edit,
+  exists,
   FROM_MESH,
+  hasRevision,
   hasTaskIn,
   inState,
   type JobEvent,
@@ -28,6 +25,8 @@ import {
   pushedBack,
   RELEASED,
   report,
+  stopWhen,
+  variableRef,
   when,
 } from "./changes.js";
 import { finishClaim, releaseClaim } from "./deduplication.js";
@@ -45,6 +44,7 @@ import type { HeldJob } from "./held-job.js";
 import {
   type Attempts,
   attemptsOf,
+  CHANGES_PREFIX,
   encodeResult,
   jsonOf,
   parentOf,
@@ -157,17 +157,28 @@ export class Transitions {
     const dueAtMs = fromMs + cappedMs(delayMs);
     const placement = atTime(this.#queue.session.clock.meshTimeOf(dueAtMs));
     const event = { event: "delayed", jobId: this.held.job.id, delay: dueAtMs };
-    const changes = [this.#place(placement), ...writeChanges(this.#ref, { delay: delayMs })];
+    const changes = [
+      edit(this.#ref, { placement }),
+      ...writeChanges(this.#ref, { delay: delayMs }),
+    ];
     await this.#requeue(fields, [...changes, this.#queue.publish(event)], false);
   }
 
   /** @param fields see `delay`. Such a job goes to the front of the queue. */
   async retry(isLifo: boolean, fields: FailureFields | undefined): Promise<void> {
     const { job } = this.held;
-    const priority = priorityOf(job);
-    const placement = fields ? atEnd(isLifo && priority === 0) : pushedBack(job.id, priority);
+    const place = (priority: number): Change =>
+      edit(this.#ref, {
+        placement: fields ? atEnd(isLifo && priority === 0) : pushedBack(job.id, priority),
+      });
+    // Only the mesh knows whether the job has a priority now, and that matters only for a place at the front.
+    const isRanked = exists(this.#ref, { ranked: true });
+    const placing =
+      (isLifo || !fields) && this.#queue.session.meshVersion >= VERSION_9
+        ? when([], stopWhen([isRanked], place(1)), place(0))
+        : place(priorityOf(job));
     const event = { event: "waiting", jobId: job.id, prev: "active" };
-    await this.#requeue(fields, [this.#place(placement), this.#queue.publish(event)], true);
+    await this.#requeue(fields, [placing, this.#queue.publish(event)], true);
   }
 
   /** Returns false if there is no child to wait for. */
@@ -182,7 +193,7 @@ export class Transitions {
     const isBlockedByChild = named?.blocks === true && parentOf(named)?.id === job.id;
     if (unprocessed === 0 || (child && !isBlockedByChild)) return false;
     const changes = [
-      this.#place(awaitingChildren()),
+      edit(this.#ref, { placement: awaitingChildren() }),
       ...writeChanges(this.#ref, { delay: 0 }),
       queue.publish({ event: "waiting-children", jobId: job.id, prev: "active" }),
       // The last child may have finished since it was counted.
@@ -212,12 +223,14 @@ export class Transitions {
     await this.#end(undefined, [event, ...releaseClaim(queue, job), deleteTask(this.#ref)], false);
   }
 
-  /** Restores the job's priority, which `retryJobs` and `promoteJobs` ignore for one attempt. */
-  #place(placement: Placement): Change {
-    return edit(this.#ref, {
-      placement,
-      rank: this.#queue.session.rankOf(priorityOf(this.held.job)),
-    });
+  /** `retryJobs` and `promoteJobs` ignore a job's priority for one attempt. `changePriority` may have set another since. */
+  #restorePriority(): Change[] {
+    const { job } = this.held;
+    const rank = this.#queue.session.rankOf(priorityOf(job));
+    if (rank === job.rank) return [];
+    const key = `${CHANGES_PREFIX}priority`;
+    const revision = job.variables?.find((one) => one.key === key)?.revision;
+    return [when([hasRevision(variableRef(this.#ref, key), revision)], edit(this.#ref, { rank }))];
   }
 
   /** Whether finishing may put a parent or a deduplicated job ahead of the jobs that are waiting. */
@@ -286,6 +299,7 @@ export class Transitions {
 
   #requeue(fields: FailureFields | undefined, changes: Change[], ordered: boolean): Promise<void> {
     const attempts = this.#counters(fields);
+    changes.unshift(...this.#restorePriority());
     // A task that was listed while it was running still has the priority of its submission.
     if ((this.held.job.task.priority ?? MAX_PRIORITY) !== MAX_PRIORITY)
       changes.unshift(edit(this.#ref, { priority: MAX_PRIORITY }));

@@ -137,7 +137,7 @@ export const MUTATIONS = {
   ],
   "a predicted task overtakes one that only Redis knows": [
     PREDICTOR,
-    "mayMakePending(transaction) && !this.#requeue(transaction)",
+    "mayMakePending(transaction) && !this.#requeue(requeues[position])",
     "false",
   ],
   "a probe outlives a write of its key": [

@@ -1,17 +1,24 @@
-// Recognizes a transaction that fails an attempt and puts its task at the back of a rank. The leader can make that task
+// Recognizes a transaction that fails an attempt and puts its task at the back of its rank. The leader can make that task
 // pending without Redis, and so refill the slot in the same entry.
 import type { LoggedTransaction } from "../../../gen/mesh/v1/command.js";
 import { AttemptOutcome } from "../../../gen/mesh/v1/task.js";
 import { endedByReport, isRollback } from "../../state/assignment-rules.js";
 import type { AssignmentTable } from "../../state/assignment-table.js";
 import { isById } from "../../task/define-transaction.js";
-import { type PendingTask, pendingFromRelease } from "../../task/pending-task.js";
+import { type PendingTask, pendingFromRelease, rankOfPlace } from "../../task/pending-task.js";
 
-/** The task still has the place of its last attempt. */
+export interface Requeue {
+  /** It still has the place of its last attempt. */
+  readonly task: PendingTask;
+  readonly rank: number;
+}
+
+/** @param rerankedIndex the last entry that may have changed the rank of a running task */
 export function requeueOf(
   { queue, ending, changes }: LoggedTransaction,
   table: Pick<AssignmentTable, "get">,
-): { readonly task: PendingTask; readonly rank: number } | undefined {
+  rerankedIndex: number,
+): Requeue | undefined {
   if (ending?.$case !== "finish" || ending.value.outcome?.$case !== "retry") return undefined;
   const running = endedByReport(table, ending.value);
   const [only, ...others] = changes.filter(
@@ -20,12 +27,12 @@ export function requeueOf(
   if (running?.assignment.place === undefined || isRollback(running)) return undefined;
   if (only?.kind?.$case !== "edit" || others.length > 0) return undefined;
   const { task: ref, rank, placement, detaches, data, priority, parentage } = only.kind.value;
-  const { taskId, attempt } = running.assignment;
+  const { taskId, attempt, place } = running.assignment;
   const isOwn =
     ref?.id === taskId && isById(ref) && (ref.queue || queue) === queue && ref.states.length === 0;
   const isAtBack = placement?.kind?.$case === "front" && !placement.kind.value;
-  const onlyMoves = !detaches && (data ?? priority ?? parentage) === undefined;
-  if (!isOwn || !isAtBack || !onlyMoves || rank === undefined) return undefined;
+  const onlyMoves = !detaches && (data ?? priority ?? rank ?? parentage) === undefined;
+  if (!isOwn || !isAtBack || !onlyMoves || running.fence <= rerankedIndex) return undefined;
   const task = pendingFromRelease(running, { reason: AttemptOutcome.FAILED });
-  return { task: { ...task, attempts: attempt }, rank };
+  return { task: { ...task, attempts: attempt }, rank: rankOfPlace(place) };
 }

@@ -15,7 +15,7 @@ import { MAX_TASKS_PER_ENTRY, taskSequence } from "../../state/committed-entry.j
 import { pendingFromDefinition, placeOfSubmission } from "../../task/pending-task.js";
 import { JobNumbers, type PlainAddition, plainAdditionOf } from "./job-numbers.js";
 import { type KeyedAddition, RecentWrites } from "./keyed-additions.js";
-import { requeueOf } from "./requeues.js";
+import { type Requeue, requeueOf } from "./requeues.js";
 
 const APPLIED: TransactionResult = {
   applied: true,
@@ -68,6 +68,8 @@ export class TransactionPredictor {
   readonly #uncertainQueues = new Map<string, number>();
   /** The pending tasks in memory reflect Redis up to this entry. */
   #loadedIndex = 0;
+  /** The last entry that may have changed the rank of a running task. Its assignment would show the old one. */
+  #rerankedIndex = 0;
   #entry = { index: 0, atMs: 0, submissions: 0, requeues: 0, isUncertain: false };
 
   constructor(parts: TransactionPredictorParts) {
@@ -80,7 +82,10 @@ export class TransactionPredictor {
   }
 
   beginEntry(index: number, atMs: number): void {
-    if (this.#entry.index === 0) this.#writes.recordUnknown(index - 1);
+    if (this.#entry.index === 0) {
+      this.#writes.recordUnknown(index - 1);
+      this.#rerankedIndex = index - 1;
+    }
     this.#entry = { index, atMs, submissions: 0, requeues: 0, isUncertain: false };
   }
 
@@ -98,12 +103,19 @@ export class TransactionPredictor {
     }
   }
 
-  /** Whether a call only publishes notices and requeues tasks whose place is certain, so that it need close no queue. */
-  keepsOrder({ transactions }: TransactCommand): boolean {
-    return transactions.every(
-      (one) =>
-        isNotice(one) || (this.#knowsOrderOf(one.queue) && requeueOf(one, this.#parts.table)),
-    );
+  /**
+   * If a call only publishes notices and requeues tasks whose place is certain, it need close no queue.
+   * @returns the requeues of such a call, by the position of their transactions
+   */
+  requeuesOf({ transactions }: TransactCommand): (Requeue | undefined)[] | undefined {
+    const requeues = [];
+    for (const transaction of transactions) {
+      const requeue = requeueOf(transaction, this.#parts.table, this.#rerankedIndex);
+      const keepsOrder = requeue ? this.#knowsOrderOf(transaction.queue) : isNotice(transaction);
+      if (!keepsOrder) return undefined;
+      requeues.push(requeue);
+    }
+    return requeues;
   }
 
   /**
@@ -114,6 +126,7 @@ export class TransactionPredictor {
     command: TransactCommand,
     closesQueues: boolean,
     keyedAdditions: readonly (KeyedAddition | undefined)[] = [],
+    requeues: readonly (Requeue | undefined)[] = [],
   ): TransactionResult[] | undefined {
     const { index, atMs } = this.#entry;
     const additions = command.transactions.map((one) => plainAdditionOf(one, atMs));
@@ -134,7 +147,7 @@ export class TransactionPredictor {
         if (keyed) this.#writes.recordCounter(keyed, number, index);
         return this.#add(transaction, tasks, addition?.prefix, number);
       }
-      if (mayMakePending(transaction) && !this.#requeue(transaction))
+      if (mayMakePending(transaction) && !this.#requeue(requeues[position]))
         this.#recordUnpredicted(transaction);
       // Redis skips all but the ends of attempts if the call is from a copy of the session's process.
       if (!isNew && command.callIds !== undefined && transaction.ending === undefined)
@@ -176,6 +189,7 @@ export class TransactionPredictor {
   }
 
   #recordUnpredicted({ ending, changes }: LoggedTransaction): void {
+    if (changes.some(setsRank)) this.#rerankedIndex = this.#entry.index;
     const submissions = submissionsOf(changes);
     const affectsOthers =
       ending !== undefined ||
@@ -233,9 +247,8 @@ export class TransactionPredictor {
   }
 
   /** Returns false if only Redis knows what the transaction makes pending. */
-  #requeue(transaction: LoggedTransaction): boolean {
-    const requeue = requeueOf(transaction, this.#parts.table);
-    if (requeue === undefined || !this.#knowsOrderOf(transaction.queue)) return false;
+  #requeue(requeue: Requeue | undefined): boolean {
+    if (requeue === undefined) return false;
     const { index, atMs } = this.#entry;
     // Redis's tick may be higher, because it counts other changes too. The order is the same.
     const tick = MAX_TASKS_PER_ENTRY + ++this.#entry.requeues;
@@ -316,6 +329,11 @@ function mayMakePending({ ending, changes }: LoggedTransaction): boolean {
   if (ending.value.fence === 0) return false;
   if (ending.$case === "release" || ending.value.outcome?.$case === "retry") return true;
   return changes.some((change) => contains(change, "submit", "edit", "cancel"));
+}
+
+function setsRank({ kind }: Change): boolean {
+  if (kind?.$case === "branch" || kind?.$case === "each") return kind.value.changes.some(setsRank);
+  return kind?.$case === "edit" && kind.value.rank !== undefined;
 }
 
 function contains({ kind }: Change, ...names: NonNullable<Change["kind"]>["$case"][]): boolean {

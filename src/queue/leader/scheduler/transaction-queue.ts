@@ -121,9 +121,8 @@ export class TransactionQueue {
     const blockedSessions = new Set<string>();
     for (const { value: call, waiting } of this.#waiting) {
       if (blockedSessions.has(call.command.session)) continue;
-      let { closedQueues } = call.footprint;
-      if (closedQueues.size > 0 && this.#parts.predictor.keepsOrder(call.command))
-        closedQueues = new Set();
+      const requeues = this.#parts.predictor.requeuesOf(call.command);
+      const closedQueues = requeues ? new Set<string>() : call.footprint.closedQueues;
       if (!this.#mayEnter(call.command, closedQueues, entry, isAfterAssignments)) {
         call.wasBlocked = true;
         blockedSessions.add(call.command.session);
@@ -143,6 +142,7 @@ export class TransactionQueue {
         call.command,
         closedQueues.size > 0,
         call.keyedAdditions,
+        requeues,
       );
       commands.push({ kind: { $case: "transact", value: call.command } });
     }

@@ -11,6 +11,7 @@ import type { QueryResult } from "../../../../src/gen/mesh/v1/query.js";
 import { PAGE_SIZE } from "../../../../src/sdk/bullmq/bulk-changes.js";
 import { taskmeshBackend } from "../../../../src/sdk/bullmq/index.js";
 import { Session } from "../../../../src/sdk/bullmq/session.js";
+import { startRelay } from "../../../support/faulty-relay.js";
 import { startMesh, type TestMesh } from "../../../support/start-mesh.js";
 import { transaction } from "../../../support/transactions.js";
 import { waitFor } from "../../../support/wait-for.js";
@@ -28,11 +29,16 @@ afterAll(async () => {
   await mesh.close();
 });
 
+async function followerAddress(): Promise<string> {
+  return mesh.addressOf((await mesh.http.cluster()).leader?.id === "n1" ? "n2" : "n1");
+}
+
 async function openAtFollower(name: string): Promise<Application> {
-  const follower = (await mesh.http.cluster()).leader?.id === "n1" ? "n2" : "n1";
-  setDefaultBackendFactory(
-    taskmeshBackend({ nodes: [mesh.addressOf(follower)], timeoutMs: 60_000 }),
-  );
+  return openAt(await followerAddress(), name);
+}
+
+function openAt(address: string, name: string): Application {
+  setDefaultBackendFactory(taskmeshBackend({ nodes: [address], timeoutMs: 60_000 }));
   const app = new Application(name, { host: "127.0.0.1", port: 0 });
   onTestFinished(() => app.close());
   return app;
@@ -66,6 +72,41 @@ test("a job of a backlog takes one entry, and its worker moves to the leader", a
       ({ id, attachedBy }) => id.startsWith("busy~") && attachedBy === leader?.id,
     );
   });
+});
+
+test("no job is active unless getNextJob has returned it", async () => {
+  // The worker's stream takes a slow link to a follower, so the calls to the leader overtake it.
+  const port = Number((await followerAddress()).split(":")[1]);
+  const relay = await startRelay(port, { roundTripMs: 60 });
+  const app = openAt(`127.0.0.1:${relay.port}`, "manual");
+  const [queue, worker] = [app.queue(), app.worker(null)];
+
+  await worker.getNextJob("token", { block: false });
+  await queue.addBulk(["a", "b"].map((name) => ({ name, data: {} })));
+  const afterEmptyFetch = await queue.getJobCounts("active", "waiting");
+  await (await worker.getNextJob("token")).moveToCompleted(1, "token", false);
+  const afterCompletion = await queue.getJobCounts("active", "waiting");
+
+  expect([afterEmptyFetch, afterCompletion]).toMatchObject([
+    { active: 0, waiting: 2 },
+    { active: 0, waiting: 1 },
+  ]);
+});
+
+test("a worker that has closed is no longer listed", async () => {
+  const app = await openAtFollower("closed");
+  const worker = app.worker(() => Promise.resolve(), { name: "closed" });
+  await Promise.all([completion(worker), app.queue().add("job", {})]);
+  const states = new Set<string>();
+
+  await worker.close();
+  await waitFor("the worker is gone", async () => {
+    const listed = (await mesh.http.workers()).find(({ id }) => id.startsWith("closed~"));
+    if (listed !== undefined) states.add(listed.state);
+    return listed === undefined;
+  });
+
+  expect(states).not.toContain("lost");
 });
 
 test("a job on an idle queue takes two entries", async () => {
@@ -174,9 +215,10 @@ test("an attempt that is retried takes one entry, like one that completes", asyn
   expect(started).toEqual(Array.from({ length: attempts }, () => added.map(({ id }) => id)).flat());
 });
 
-test("a retried job has the priority that its processor has given it", async () => {
+test("a retried job has the priority that another process has given it", async () => {
+  const queue = (await openAtFollower("reprioritized")).queue();
   const app = await openAtFollower("reprioritized");
-  await app.queue().addBulk([
+  await queue.addBulk([
     { name: "a", data: {}, opts: { attempts: 2 } },
     { name: "b", data: {}, opts: { priority: 3 } },
     { name: "c", data: {}, opts: { priority: 7 } },
@@ -185,7 +227,7 @@ test("a retried job has the priority that its processor has given it", async () 
 
   const worker = app.worker(async (job) => {
     if (started.push(job.name) > 1) return;
-    await job.changePriority({ priority: 5 });
+    await (await queue.getJob(job.id ?? ""))?.changePriority({ priority: 5 });
     throw new Error("later");
   });
   while (started.length < 4) await completion(worker);

@@ -1,12 +1,28 @@
 // Programs that process jobs and listen to their events.
 import { DelayedError, UnrecoverableError, Worker } from "bullmq";
 import { waitFor } from "../../../support/wait-for.js";
-import { gate, HOUR_MS, outcomeOf, waitForCounts, viewOf } from "./application.js";
+import {
+  gate,
+  HOUR_MS,
+  namesOf,
+  outcomeOf,
+  type TestJob,
+  waitForCounts,
+  viewOf,
+} from "./application.js";
 import type { Program } from "./program.js";
 
 const SANDBOXED_PROCESSOR = new URL("sandboxed-processor.mjs", import.meta.url);
 /** Timers and `Date.now()` round differently. */
 const ROUNDING_MS = 5;
+const PRIORITY_CHANGES: readonly [from: number, to: number, lifo: boolean][] = [
+  [0, 3, false],
+  [0, 3, true],
+  [5, 0, false],
+  [5, 0, true],
+  [5, 3, false],
+  [3, 3, false],
+];
 
 const gapsOf = (timesMs: readonly number[]): number[] =>
   timesMs.slice(1).map((timeMs, index) => timeMs - (timesMs[index] ?? 0) + ROUNDING_MS);
@@ -307,6 +323,47 @@ export const WORKER_PROGRAMS: readonly Program[] = [
       locks: [1, 0],
       a: { returnvalue: "done" },
       b: { failedReason: "rejected" },
+    },
+  },
+  {
+    title: "a job returns to the queue with the priority that it was given while active",
+    async run(app) {
+      const [queue, worker] = [app.queue(), app.worker(null)];
+      const error = new Error("again");
+      const ends: Record<string, (job: TestJob) => Promise<unknown>> = {
+        retry: (job) => job.moveToFailed(error, "token", false),
+        wait: (job) => job.moveToWait("token"),
+        delay: (job) => job.moveToDelayed(Date.now() + HOUR_MS, "token").then(() => job.promote()),
+      };
+      const orders: Record<string, string> = {};
+      for (const [name, end] of Object.entries(ends)) {
+        for (const [from, to, lifo] of PRIORITY_CHANGES) {
+          await queue.add("X", {}, { priority: from, lifo, attempts: 2, delay: HOUR_MS });
+          // The job now waits without its priority, which its next attempt has again.
+          await queue.promoteJobs();
+          const job = await worker.getNextJob("token");
+          await queue.addBulk(
+            [0, 3, 5].map((priority) => ({ name: `${priority}`, data: {}, opts: { priority } })),
+          );
+          if (to !== from)
+            await (await queue.getJob(job.id ?? ""))?.changePriority({ priority: to });
+          await end(job);
+          const waiting = await queue.getJobs(["waiting", "prioritized"], 0, -1, true);
+          orders[`${name} from ${from} to ${to}${lifo ? ", lifo" : ""}`] =
+            namesOf(waiting).join("");
+          await queue.drain();
+        }
+      }
+      return orders;
+    },
+    expected: {
+      "retry from 0 to 3": "03X5",
+      "retry from 0 to 3, lifo": "03X5",
+      "retry from 5 to 0, lifo": "X035",
+      "retry from 3 to 3": "03X5",
+      "wait from 5 to 0": "X035",
+      "wait from 0 to 3": "0X35",
+      "delay from 5 to 3": "03X5",
     },
   },
   {

@@ -299,6 +299,8 @@ export const runJob: Handler = async (world, { task, fence }, random) => {
   }
   if (random.chance(0.2))
     await updates.updateData(queue, job.id, payload(random)).catch(ignoreJobError);
+  if (random.chance(0.1))
+    await updates.changePriority(queue, job.id, random.below(3), false).catch(ignoreJobError);
   const transitions = await Transitions.of(queue, job.id, "0", "moveToFinished");
   const [keep, failure] = [maybe(random, 0.4, true, 2, { age: 0.2 }), { failedReason: "failed" }];
   const complete = () => transitions.complete(payload(random), keep, random.chance(0.5));

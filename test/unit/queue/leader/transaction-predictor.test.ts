@@ -9,7 +9,7 @@ import { keyedAdditionOf } from "../../../../src/queue/leader/scheduler/keyed-ad
 import { TransactionPredictor } from "../../../../src/queue/leader/scheduler/transaction-predictor.js";
 import type { ApplyOutcome } from "../../../../src/queue/redis/apply/apply-outcome.js";
 import { taskSequence } from "../../../../src/queue/state/committed-entry.js";
-import type { PendingTask } from "../../../../src/queue/task/pending-task.js";
+import { type PendingTask, placeOfSubmission } from "../../../../src/queue/task/pending-task.js";
 import { NOW_MS, runningTask, taskDefinition } from "../../../support/queue-fixtures.js";
 import { changes, childOf, conditions, idOf } from "../../../support/transactions.js";
 
@@ -50,7 +50,7 @@ const REPORT: Change = {
 };
 const REPORT_BACKLOG = changes.branch([HAS_BACKLOG], [REPORT]);
 
-const RUNNING = runningTask(idOf(1), 1, { place: "1" });
+const RUNNING = runningTask(idOf(1), FIRST_INDEX, { place: placeOfSubmission(0, 1, 0) });
 
 /** A new leader, after another session has added job 1. */
 class Leader {
@@ -81,7 +81,7 @@ class Leader {
       return addition && { ...addition, probe: { index: this.probedIndex, counter: 50 } };
     });
     const call = { transactions, session, sequence, settledThrough: 0 };
-    return this.predictor.predict(call, closesQueues, probed)?.[0];
+    return this.predictor.predict(call, closesQueues, probed, this.predictor.requeuesOf(call))?.[0];
   }
 
   /** Reports the outcome of the current entry, and begins the next. */
@@ -234,15 +234,16 @@ describe("a submission with its own ID", () => {
 
 describe("a failed attempt", () => {
   const moving = (fields: Partial<EditChange> = {}, id = idOf(1)): Change =>
-    changes.edit(id, { rank: 3, placement: { kind: { $case: "front", value: false } }, ...fields });
+    changes.edit(id, { placement: { kind: { $case: "front", value: false } }, ...fields });
   const failing = (...list: Change[]): Fields => ({
-    ...ending("finish", { taskId: idOf(1), outcome: { $case: "retry" } }),
+    ...ending("finish", { taskId: idOf(1), fence: FIRST_INDEX, outcome: { $case: "retry" } }),
     changes: list,
   });
 
   test("is pending in its own entry, behind the tasks that the entry adds", () => {
     const leader = new Leader();
-    leader.call([failing(moving({ rank: 0 }), changes.publish("notice")), ADD]);
+    leader.call([failing(moving(), changes.publish("notice")), NOTICE]);
+    leader.call(ADD);
 
     const [requeued, added] = leader.pending;
     expect(requeued).toMatchObject({ id: idOf(1), attempts: 1, resumed: true });
@@ -252,7 +253,7 @@ describe("a failed attempt", () => {
 
   test.for<[string, Fields | Fields[]]>([
     ["it is not placed", failing()],
-    ["it keeps its rank", failing(moving({ rank: undefined }))],
+    ["it gets a rank", failing(moving({ rank: 3 }))],
     ["it is delayed", failing(moving({ placement: { kind: { $case: "runAtMs", value: 1 } } }))],
     ["it gets new data", failing(moving({ data: "1" }))],
     ["it leaves its parent", failing(moving({ detaches: true }))],
@@ -264,6 +265,18 @@ describe("a failed attempt", () => {
     leader.call(transactions);
 
     expect([leader.pending, leader.predictor.needsOutcome]).toEqual([[], true]);
+  });
+
+  test.for([
+    { rank: undefined, pending: 1 },
+    { rank: 3, pending: 0 },
+  ])("is predicted only if no rank was set while it ran: %o", ({ rank, pending }) => {
+    const leader = new Leader();
+    leader.call(doing(changes.branch([], [changes.edit({ uniqueKey: "any" }, { rank })])));
+    leader.apply();
+    leader.call(failing(moving()));
+
+    expect(leader.pending).toHaveLength(pending);
   });
 });
 
