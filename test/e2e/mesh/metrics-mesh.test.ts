@@ -110,9 +110,13 @@ describe("the metrics of a mesh", () => {
       (all) => [...all],
     );
     const page = readFileSync(path.join(root, "docs/reference/metrics.md"), "utf8");
+    // A relay exports the outbox's metrics, not the mesh.
     const rows = Array.from(
-      page.matchAll(/^\| `(\w+)` +\| (\w+) +\| (.*?) +\| (.*?) +\|$/gm),
-      ([, name = "", type = "", labels = "", help = ""]) => ({ name, type, labels, help }),
+      page.matchAll(/^\| `((?!taskmesh_outbox)\w+)`( \(histogram\))?(.*?) +\| (.*?) +\|$/gm),
+      ([, name = "", histogram, labels = "", help = ""]) => {
+        const plainType = name.endsWith("_total") ? "counter" : "gauge";
+        return { name, type: histogram ? "histogram" : plainType, labels, help };
+      },
     );
     const taskmeshMetrics = exported.filter(([name]) => name.startsWith("taskmesh_"));
 

@@ -34,6 +34,10 @@ test("the examples of priorities, limits and keys run as printed", async () => {
   expect((await client.queues.get("reports")).rate).toMatchObject({ count: 100, perMs: 60_000 });
   await runBlock("concurrency-keys.md", "acme", { client });
   expect((await client.queues.get("reports")).perKey?.concurrency).toBe(2);
+  await runBlock("concurrency-keys.md", "keys.limit", { client });
+  expect((await client.keys.get("acme")).queues).toMatchObject([{ concurrency: 30, weight: 4 }]);
+  await runBlock("limits.md", "limits.set", { client });
+  await expect.poll(async () => (await client.limits.get("llm")).used).toBe(900);
   await runBlock("task-keys.md", "order-17", { client });
   expect((await client.find({ uniqueKey: "order-17" }))?.status).toBe("cancelled");
   await runBlock("task-keys.md", "debounce", { client, document: { id: "doc-7" }, version: 1 });
