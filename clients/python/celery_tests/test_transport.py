@@ -34,7 +34,7 @@ from kombu.common import Broadcast
 from kombu.exceptions import OperationalError
 
 from taskmesh import App, JobInfo, RefusedError, Store, UnavailableError
-from taskmesh.celery import exchanges
+from taskmesh.celery import backlog, exchanges
 from taskmesh.celery.large_messages import upload
 from taskmesh.celery.unprefixed import convert
 from taskmesh.celery.worker_state import celery_worker
@@ -1059,6 +1059,27 @@ def test_another_result_with_the_same_id_does_not_stall_a_wait(twin):
 
     assert results.get(WAIT_SECONDS, on_interval=finish) == [1]
     assert app.backend.result_consumer._waits == {}
+
+
+@pytest.mark.parametrize("has_each", [True, False], ids=["by pages", "on an older mesh"])
+def test_a_purge_counts_and_cancels_only_messages(has_each, monkeypatch):
+    monkeypatch.setattr(backlog, "PURGE_PAGE_SIZE", 2)
+    if not has_each:
+        monkeypatch.setattr(backlog, "EACH_VERSION", sys.maxsize)
+    name = f"purged-{uuid.uuid4().hex[:8]}"
+    eta = (datetime.now(UTC) + timedelta(hours=1)).isoformat()
+    unlisted = Store.submit_change("message", {}, queue=name, requires=["celery"])
+    foreign = Store.submit_change("job", {}, queue=name, external_id="1")
+    for change in (unlisted, foreign):
+        change.submit.request.accepts_unknown_type = True
+    with connect("") as broker:
+        queue = broker.SimpleQueue(name)
+        for number in range(5):
+            queue.put(number, headers={"task": f"task-{number}", "eta": None if number else eta})
+        mesh.store.transact(Transaction(queue=name, changes=[unlisted, foreign]))
+        assert queue.clear() == 6
+    tasks = mesh.list(queue=name)
+    assert [task.type for task in tasks if task.status != "cancelled"] == ["job"]
 
 
 def test_kombu_gets_requeues_and_purges_in_the_order_of_amqp():

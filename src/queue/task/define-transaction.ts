@@ -281,11 +281,12 @@ class Definer {
   }
 
   #defineEach(each: EachChange, depth: number): EachChange {
-    const { state, total = 1, limit, cursor, type } = each;
+    const { state, total = 1, limit, cursor, type, list } = each;
     this.#requireVersion9("each");
     requireThat(this.#transaction.attempt === undefined, "each", "cannot be combined with attempt");
     checkStates([state], "each.state");
-    checkType(type);
+    if (type !== "") checkType(type);
+    requireThat(list === undefined || isName(list), "each.list", NAME_RULE);
     requireThat(total >= 1, "each.total", "must be positive");
     requireThat(
       limit >= 1 && limit <= LIMITS.queries,

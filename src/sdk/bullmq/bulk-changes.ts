@@ -46,7 +46,7 @@ const DELETE = deleteTask(CURRENT, true);
 /** A job that is added during `obliterate` needs the variables, and its number must not be used again. */
 const IS_EMPTY = not(hasTaskIn(...ALL_STATES));
 
-type Range = Partial<Pick<EachChange, "state" | "minRank" | "maxRank" | "beforeMs" | "total">>;
+type Range = Partial<Omit<EachChange, "limit" | "cursor" | "type" | "changes">>;
 
 function forEachJob(
   queue: MeshQueue,
@@ -56,7 +56,10 @@ function forEachJob(
 ): Change {
   const page = { limit: PAGE_SIZE, cursor, type: queue.taskType, changes };
   return {
-    kind: { $case: "each", value: { state: TaskState.UNSPECIFIED, minRank: 0, ...range, ...page } },
+    kind: {
+      $case: "each",
+      value: { state: TaskState.UNSPECIFIED, minRank: 0, reversed: false, ...range, ...page },
+    },
   };
 }
 
@@ -151,7 +154,10 @@ async function readAndRemove(
 
 /** Returns false if the range had other jobs too. */
 async function deleteStamped(queue: MeshQueue, range: Range): Promise<boolean> {
-  return isDone(await changeEach(queue, range, stopWhen([IS_STAMPED], DELETE), report(TAG.unread)));
+  // The leader holds the next jobs in memory. If those went first, it would load every other job to replace them.
+  const reversed = range.state === TaskState.PENDING && !range.minRank;
+  const changes = [stopWhen([IS_STAMPED], DELETE), report(TAG.unread)];
+  return isDone(await changeEach(queue, { ...range, reversed }, ...changes));
 }
 
 export async function drain(queue: MeshQueue, withDelayed: boolean): Promise<void> {

@@ -14,14 +14,7 @@ import {
 import { decodeRunState } from "../records/run-state.js";
 import { storedStatus } from "../records/state-layout.js";
 import { pendingTask } from "../records/task-view.js";
-import {
-  DUPLICATE,
-  OUTCOME,
-  PROMOTION,
-  STEP_VERDICT,
-  TASK_RESULT,
-  WRITE_RESULT,
-} from "../records/layouts.js";
+import { DUPLICATE, OUTCOME, STEP_VERDICT, TASK_RESULT, WRITE_RESULT } from "../records/layouts.js";
 
 /** A submission that created no task because it duplicates `existingId`. */
 export interface DuplicateTask {
@@ -129,7 +122,7 @@ export function decodeOutcomes(bytes: Buffer): readonly ApplyOutcome[] {
       cancelled: asArray(fields[OUTCOME.CANCELLED]).map(decodeCancelResult),
       retried: asArray(fields[OUTCOME.RETRIED]).map(decodeRetryResult),
       promoted: asArray(fields[OUTCOME.PROMOTED]).map((item) =>
-        pendingTask(decodeRunState(asBytes(asArray(item)[PROMOTION.STATE]))),
+        pendingTask(decodeRunState(asBytes(item))),
       ),
       contradictions: asArray(fields[OUTCOME.CONTRADICTIONS]).map(decodeContradiction),
       settling: asArray(fields[OUTCOME.SETTLING]).map(asText),

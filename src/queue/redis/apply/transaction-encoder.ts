@@ -185,10 +185,11 @@ export class TransactionEncoder {
           w.boolean(kind.value.exits);
           break;
         case "each": {
-          const { total = 0, limit, cursor, type } = kind.value;
-          const [from, to] = boundsOf({ ...kind.value, list: "" });
+          const { reversed, total = 0, limit, cursor, type, list = "" } = kind.value;
+          const [from, to] = boundsOf({ ...kind.value, list });
           w.array(EACH_CHANGE.LENGTH).number(CHANGE_KIND.EACH).text(from).text(to);
-          w.number(total - 1)
+          w.boolean(reversed)
+            .number(total - 1)
             .number(limit)
             .string(cursor)
             .text(type);

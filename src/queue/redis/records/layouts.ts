@@ -166,7 +166,7 @@ export const SET_CHANGE = record("KIND REF TEXT VARIABLE_KIND LINK UNTIL_MS KEEP
 export const INCREMENT_CHANGE = record("KIND KEY AMOUNT UNTIL_MS");
 export const PUBLISH_CHANGE = record("KIND TARGET TEXT SUBJECT WITH_RESULT WITH_NUMBER");
 export const REPORT_CHANGE = record("KIND TAG TASK_REF VARIABLE_REF");
-export const EACH_CHANGE = record("KIND FROM TO STOP LIMIT CURSOR TASK_TYPE CHANGES");
+export const EACH_CHANGE = record("KIND FROM TO IS_REVERSED STOP LIMIT CURSOR TASK_TYPE CHANGES");
 
 export const QUERY_REQUEST = record("QUEUE NOW_MS MAX_BYTES VARIABLE_PREFIX QUERIES");
 export const QUERY_KIND = { TASK: 1, RANGE: 2, VARIABLE: 3, UNLISTED: 4 } as const;
@@ -184,7 +184,6 @@ export const OUTCOME = record(
   "SWEEPS",
 );
 export const DUPLICATE = record("ID EXISTING_ID");
-export const PROMOTION = record("ID STATE");
 /** STATUS is the previous one, or 0 if there is no such task. Only a retry has a STATE: the new one, or "". */
 export const TASK_RESULT = record("ID STATUS STATE");
 export const WRITE_RESULT = record("ID OUTCOME");

@@ -3,7 +3,7 @@ import {
   AttemptOutcome,
   TaskStatus,
   type Task,
-  type TaskDefinition,
+  TaskDefinition,
 } from "../../../gen/mesh/v1/task.js";
 import type { StoredPendingTask } from "../../task/pending-task.js";
 import { assembleTask } from "../../task/task-from-log.js";
@@ -61,7 +61,8 @@ export function storedWaitReason(bytes: Buffer): string {
 
 /** A pending task as the leader needs it. */
 export function pendingTask(state: RunState): StoredPendingTask {
-  const definition = definitionOf(state);
+  // It needs none of the fields that are abbreviated.
+  const definition = TaskDefinition.decode(state.definition);
   return {
     id: definition.id,
     type: definition.type,

@@ -557,6 +557,25 @@ describe("a change for each task", () => {
     expect(reportedBy(await mesh.run([...submissions, each]))).toEqual([1, 3]);
   });
 
+  it("can page backward through a separate list, and cover every type", async () => {
+    const own = (n: number) =>
+      change.list(n, { list: "own" }, { type: `type-${n}`, requires: ["own"] });
+    await mesh.run([own(0), change.list(1), own(2), own(3)]);
+    const pages: number[][] = [];
+    for (let cursor: Buffer | undefined = Buffer.alloc(0); cursor !== undefined;) {
+      const fields = { state: PENDING, list: "own", type: "", reversed: true, limit: 2, cursor };
+      const result = await mesh.run([
+        change.each(fields, [REPORT, DELETE]),
+        own(10 + pages.length),
+      ]);
+      pages.push(reportedBy(result));
+      ({ cursor } = result);
+    }
+
+    expect(pages).toEqual([[3, 2], [0]]);
+    expect(await mesh.listed(PENDING)).toEqual([1, 10, 11]);
+  });
+
   it("can test stamps, which an entry of version 8 does not store", async () => {
     mesh.store.log.version = 8;
     await mesh.run([change.list(0, { stamp: 1 })]);
@@ -632,6 +651,7 @@ describe("an invalid transaction", () => {
     ["each", { ...attempt, changes: [change.each({ state: DEAD }, [])] }],
     ["each.state", change.each({}, [])],
     ["each.limit", change.each({ state: DEAD, limit: 1_001 }, [])],
+    ["each.list", change.each({ state: DEAD, list: "a:b\n" }, [])],
     ["each.total", change.each({ state: DEAD, total: 0 }, [])],
     ["each.changes", change.each({ state: DEAD }, [change.branch([], [change.set("k", "v")])])],
     ["each.changes", change.each({ state: DEAD }, [change.each({ state: DEAD }, [])])],

@@ -145,6 +145,7 @@ export class ModelTransaction {
     minRank,
     maxRank = Infinity,
     beforeMs = Infinity,
+    reversed,
     total,
     type,
     changes,
@@ -162,9 +163,10 @@ export class ModelTransaction {
             : 1
           : timeOf(a) - timeOf(b) || a.changed.tick - b.changed.tick,
       );
+    if (reversed) range.reverse();
     for (const task of range.slice(0, total)) {
       this.#current = task;
-      if (this.tasks.byId.get(task.id) === task && task.definition.type === type)
+      if (this.tasks.byId.get(task.id) === task && ["", task.definition.type].includes(type))
         this.apply(changes);
     }
     this.#current = undefined;

@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 
 from ..client.base import Client
 from ..client.store import Store
 from ..gen.cluster_service_pb2 import WORKER_STATE_ACTIVE, ListWorkersRequest
 from ..gen.query_pb2 import FoundTask, Query, TaskRange
-from ..gen.task_pb2 import TASK_STATE_PENDING, Task, TaskState
+from ..gen.task_pb2 import TASK_STATE_DELAYED, TASK_STATE_PENDING, Task, TaskState
+from ..gen.transaction_pb2 import Change, EachChange, ReportChange, TaskRef, Transaction
+from ..transport.versions import EACH_VERSION
+from ..transport.writer import until_available
 from .large_messages import PARTS_LABEL
 from .names import LABEL
 
 #: The labels of a worker.
 LABELS = (LABEL, PARTS_LABEL)
 PAGE_SIZE = 100
+#: Other calls wait while Redis cancels a page.
+PURGE_PAGE_SIZE = 500
 
 
 def is_message(task: Task) -> bool:
@@ -59,8 +65,28 @@ def purge(app: Client, queue: str, keeps_delayed: bool) -> int:
     # A publisher must not import the steps, which handles need.
     from ..client.search import change_tasks
 
+    connection, listed = app.connection, 0
+    has_each = partial(connection.mesh.has_version, EACH_VERSION, connection.retry_for)
+    if connection.run(until_available(has_each)):
+        states = [TASK_STATE_PENDING] if keeps_delayed else [TASK_STATE_DELAYED, TASK_STATE_PENDING]
+        listed = sum(_cancel_listed(app.store, queue, state) for state in states)
+    # A search is slower, but it also finds the messages that are not on Celery's list.
     statuses = ["pending"] if keeps_delayed else ["pending", "scheduled"]
     waiting = {"queue": queue, "status": statuses}
-    return app.connection.background.run(
-        change_tasks(app.connection, "cancel", waiting, False, label=LABEL)
+    search = change_tasks(connection, "cancel", waiting, False, label=LABEL)
+    return listed + connection.background.run(search)
+
+
+def _cancel_listed(store: Store, queue: str, state: TaskState) -> int:
+    changes = [Change(cancel=TaskRef(states=[state])), Change(report=ReportChange())]
+    # The leader holds the next messages in memory, and would load others to replace them.
+    each = EachChange(
+        state=state, list=LABEL, reversed=True, limit=PURGE_PAGE_SIZE, changes=changes
     )
+    cancelled = 0
+    while True:
+        result = store.transact(Transaction(queue=queue, changes=[Change(each=each)]))
+        cancelled += len(result.reports)
+        if not result.HasField("cursor"):
+            return cancelled
+        each.cursor = result.cursor

@@ -220,7 +220,7 @@ class Mesh:
 
     async def require_version(self, field: str, retry_for: float, version: int) -> None:
         """Nodes of the previous release would silently ignore the field."""
-        if not await self._has_version(version, retry_for):
+        if not await self.has_version(version, retry_for):
             raise not_upgraded(field, version)
 
     async def unsupported(
@@ -230,11 +230,11 @@ class Mesh:
         if self._version >= OPTIONS_VERSION:
             return {}
         options = {at: name for at, task in enumerate(tasks) if (name := newer_option(task))}
-        if not options or await self._has_version(OPTIONS_VERSION, retry_for):
+        if not options or await self.has_version(OPTIONS_VERSION, retry_for):
             return {}
         return {at: not_upgraded(name, OPTIONS_VERSION) for at, name in options.items()}
 
-    async def _has_version(self, version: int, retry_for: float) -> bool:
+    async def has_version(self, version: int, retry_for: float) -> bool:
         if self._version < version:
             self._version = (await self.read_cluster(retry_for)).version
         return self._version >= version

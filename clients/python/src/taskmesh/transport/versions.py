@@ -10,6 +10,8 @@ from ..gen.task_service_pb2 import SubmitTaskRequest
 MINIMUM_VERSION = 8
 #: Steps, waits and children require it.
 WORKFLOW_VERSION = 9
+#: A transaction can change each task of a list.
+EACH_VERSION = 9
 #: The leader of a mesh below this version would silently ignore these options.
 OPTIONS_VERSION, NEWER_OPTIONS = 9, ("uses", "on_dead", "on_parent_failure")
 UPGRADE = "upgrade and start every node"

@@ -7,7 +7,7 @@
 local outcomes = {}
 local on_status -- set by apply.lua while any task has a stream
 
--- Reduces OUTCOME.PROMOTED to the tasks that are still pending after the whole entry, and adds their states. A
+-- Replaces OUTCOME.PROMOTED with the states of the tasks that are still pending after the whole entry. A
 -- later command in the entry may have cancelled one.
 local function close_outcome(entry)
   if not entry.outcome then return end
@@ -16,7 +16,7 @@ local function close_outcome(entry)
     local state = tasks[id]
     if state and state[STATUS] == PENDING and not is_listed[id] then
       state.packed = pack_state(state) -- for the flush, unless the task is touched again
-      pending[#pending + 1], is_listed[id] = PROMOTION { ID = id, STATE = state.packed }, true
+      pending[#pending + 1], is_listed[id] = state.packed, true
     end
   end
   entry.outcome[OUTCOME.PROMOTED] = pending

@@ -10,7 +10,7 @@
 --- @uses options.lua: set_options, shared_options
 --- @uses state.lua: queue_of
 --- @uses variable-index.lua: has_task_variables
---- @uses working-set.lua: add, argument_lists, call_in_chunks, is_changed, tasks
+--- @uses working-set.lua: add, argument_lists, is_changed, tasks
 --- @defines clear_holds, remove_tasks
 
 local MAX_ID_GROUP_BYTES = 16384
@@ -18,13 +18,16 @@ local MAX_ID_GROUP_BYTES = 16384
 -- Keeps the IDs whose submission may still be resent. Retention can remove thousands per second, so IDs from the same
 -- 32 ms share a key until it is full. Only the leader reads these keys, because a replay may lack a completed task.
 local function remember_ids(ids, at_ms)
-  local groups, until_ms = argument_lists(), at_ms + LIMIT.RESEND_WINDOW_MS
-  for _, id in ipairs(ids) do
+  local groups, until_ms = nil, at_ms + LIMIT.RESEND_WINDOW_MS
+  for i = 1, #ids do
+    local id = ids[i]
     -- A listed task comes from a transaction, whose session recognizes resends.
-    if tasks[id][FINISHED_AT] + LIMIT.RESEND_WINDOW_MS > at_ms and not tasks[id].listing then
+    if not tasks[id].listing and tasks[id][FINISHED_AT] + LIMIT.RESEND_WINDOW_MS > at_ms then
+      groups = groups or argument_lists()
       add(groups[RESEND_PREFIX .. string.sub(id, 1, LIMIT.ID_GROUP_LENGTH)], id)
     end
   end
+  if not groups then return end
   for _, key in ipairs(groups) do
     local earlier = task_of_key(key, at_ms) or ""
     if #earlier < MAX_ID_GROUP_BYTES then
@@ -58,28 +61,32 @@ end
 -- task's variables.
 local function remove_tasks(ids, entry)
   if entry and entry[ENTRY.VERSION] >= RULE.REMEMBERED_IDS then remember_ids(ids, entry[ENTRY.AT_MS]) end
-  local removes = argument_lists()
-  for _, id in ipairs(ids) do
-    local options = shared_options[tasks[id][OPTIONS]]
-    -- Readers of these indexes do not flush, and a task that has the same key may not be in them yet.
-    if is_changed[id] and has_own_indexes(options) then flush() end
-    local had_variables = entry and delete_variables(queue_of(tasks[id][LANE]), id)
-    if dump then save_data_image(id, tasks[id], had_variables or tasks[id].listing) end
-    local keyed = keyed_index(options)
-    if options[OPTION.DEBOUNCE] then add(removes[KEY.DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY]], id) end
-    if keyed then add(removes[keyed], id) end
-    local family = family_of(tasks[id])
-    if family and family[FAMILY.PARENT] ~= "" then add(removes[KEY.CHILDREN_OF .. family[FAMILY.PARENT]], id) end
+  for i = 1, #ids do
+    local id = ids[i]
+    local state = tasks[id]
+    local options = shared_options[state[OPTIONS]]
+    if has_own_indexes(options) then
+      -- Readers of these indexes do not flush, and a task that has the same key may not be in them yet.
+      if is_changed[id] then flush() end
+      local keyed = keyed_index(options)
+      if options[OPTION.DEBOUNCE] then
+        redis.call("ZREM", KEY.DEBOUNCING .. options[OPTION.DEBOUNCE][DEBOUNCE.KEY], id)
+      end
+      if keyed then redis.call("ZREM", keyed, id) end
+    end
+    local had_variables = entry and delete_variables(queue_of(state[LANE]), id)
+    if dump then save_data_image(id, state, had_variables or state.listing) end
+    local family = options[OPTION.FAMILY] or 0
+    if family ~= 0 and family[FAMILY.PARENT] ~= "" then
+      redis.call("ZREM", KEY.CHILDREN_OF .. family[FAMILY.PARENT], id)
+    end
     if options[OPTION.DEAD_HEAD] then
-      add(removes[KEY.DEAD_HEADS], id)
-      add(removes[KEY.KEY_ORDER], order_members(id, tasks[id], order_prefix(tasks[id])))
+      redis.call("ZREM", KEY.DEAD_HEADS, id)
+      redis.call("ZREM", KEY.KEY_ORDER, order_members(id, state, order_prefix(state)))
     end
     unindex(id)
   end
   if dump then save_images(ids) end
-  for _, key in ipairs(removes) do
-    call_in_chunks("ZREM", key, removes[key])
-  end
   -- Transactions remove one task at a time, and listed-ranges.lua reads the indexes for them.
   if not (entry and entry.is_requested) then flush() end
 end

@@ -83,10 +83,10 @@ end
 
 local function describe(tag, task_ref, variable_ref)
   if task_ref then
-    local _, state = find(task_ref)
+    local external_id, id = external_id_of(task_ref)
+    local state = id and tasks[id]
     -- The rest of this entry could change the task without changing its revision, so an outdated one is reported.
     local revision = state and math.min(state[CHANGED], entry[ENTRY.INDEX] - 1) or 0
-    local external_id = external_id_of(task_ref)
     return REPORT {
       TAG = tag,
       REVISION = revision,
@@ -185,7 +185,8 @@ tests[TEST_KIND.ANY_TASK] = function(_, _, states)
 end
 
 local function all_hold(conditions)
-  for _, condition in ipairs(conditions) do
+  for i = 1, #conditions do
+    local condition = conditions[i]
     if tests[condition[TEST.KIND]](unpack(condition)) == condition[TEST.IS_NEGATED] then return false end
   end
   return true
@@ -270,7 +271,8 @@ end
 local changes = {}
 
 local function apply_all(list)
-  for _, change in ipairs(list) do
+  for i = 1, #list do
+    local change = list[i]
     if change[CHANGE.KIND] ~= CHANGE_KIND.BRANCH then
       changes[change[CHANGE.KIND]](unpack(change, CHANGE.FIRST_ARGUMENT))
     elseif all_hold(change[BRANCH_CHANGE.CONDITIONS]) then
@@ -492,13 +494,15 @@ changes[CHANGE_KIND.REPORT] = function(tag, task_ref, variable_ref)
 end
 
 --- @unpacks EACH_CHANGE
-changes[CHANGE_KIND.EACH] = function(from, to, stop, limit, cursor, task_type, own_changes)
+changes[CHANGE_KIND.EACH] = function(from, to, is_reversed, stop, limit, cursor, task_type, own_changes)
   flush()
-  local _, ids, cursor_after = slice_of(queue .. "\0", from, to, false, 0, stop, limit, cursor)
+  local _, ids, cursor_after = slice_of(queue .. "\0", from, to, is_reversed, 0, stop, limit, cursor)
   load(ids)
   for _, id in ipairs(ids) do
     current_id = id
-    if tasks[id] and type_of(id, tasks[id][DEFINITION]) == task_type then apply_all(own_changes) end
+    if tasks[id] and (task_type == "" or type_of(id, tasks[id][DEFINITION]) == task_type) then
+      apply_all(own_changes)
+    end
   end
   current_id, next_cursor = nil, cursor_after(#ids)
 end
