@@ -1,6 +1,10 @@
 // The state of the reference model, and the life cycle of a task. The model shares only message types with the queue.
 import type { Suspension } from "../../../../src/gen/mesh/v1/steps.js";
-import { OnDependencyFailure, type TaskDefinition } from "../../../../src/gen/mesh/v1/task.js";
+import {
+  KeyScope,
+  OnDependencyFailure,
+  type TaskDefinition,
+} from "../../../../src/gen/mesh/v1/task.js";
 import {
   OnChildFailure,
   type Parentage,
@@ -117,7 +121,8 @@ export const variableName = (queue: string, taskId: string, key: string): string
 
 function exclusiveKey({ debounce, uniqueKey, keyScope, queue, type }: TaskDefinition): string {
   if (debounce !== undefined) return `debounce ${queue} ${type} ${debounce.key}`;
-  return uniqueKey && `unique ${keyScope === undefined ? "" : queue} ${uniqueKey}`;
+  const scope = keyScope === KeyScope.QUEUE ? `queue ${queue}` : `type ${type}`;
+  return uniqueKey && `unique ${keyScope === undefined ? "" : scope} ${uniqueKey}`;
 }
 
 export class Tasks {
