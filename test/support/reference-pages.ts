@@ -153,7 +153,7 @@ export function settingsPage(): Promise<string> {
     settingRows(name, schema).length <= MAX_SHORT_ROWS;
   return page([
     "# Settings",
-    "Every setting of `cluster.config.json`. See [Configuration](configuration.md) for file lookup and [environment variables](configuration.md#environment-variables). Names that end in `Ms` are in milliseconds. The [schema](../cluster.config.schema.json) has each setting's type and range, which `taskmesh config check` enforces.",
+    "Every setting of `cluster.config.json`. See [Configuration](configuration.md) for file lookup and [environment variables](configuration.md#environment-variables). Names that end in `Ms` are in milliseconds. The [schema](../cluster.config.schema.json) has each setting's type.",
     ...sections
       .filter((section) => !isShort(section))
       .flatMap(([name, schema]) => [
@@ -188,9 +188,16 @@ function settingRows(path: string, schema: Schema): Row[] {
   if (children.length > 0 && schema.description === undefined) return children;
   const hasDefault = children.length === 0 && schema.default !== undefined;
   const fallback = hasDefault ? `\`${JSON.stringify(schema.default)}\`` : "";
-  const choices = schema.enum?.map((choice) => `\`${String(choice)}\``).join(", ");
-  const description = [schema.description, choices && `Values: ${choices}.`].join(" ").trim();
+  const description = [schema.description, valuesOf(schema)].join(" ").trim();
   return [[`\`${path}\``, fallback, description], ...children];
+}
+
+function valuesOf({ enum: choices, minimum, maximum }: Schema): string {
+  if (choices !== undefined)
+    return `Values: ${choices.map((choice) => `\`${String(choice)}\``).join(", ")}.`;
+  if (minimum === undefined) return "";
+  const isUnbounded = maximum === undefined || maximum === Number.MAX_SAFE_INTEGER;
+  return isUnbounded ? `Minimum: ${minimum}.` : `Range: ${minimum}–${maximum}.`;
 }
 
 function table(header: Row, rows: readonly Row[]): string {
