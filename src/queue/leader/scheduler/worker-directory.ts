@@ -136,11 +136,17 @@ export class WorkerDirectory {
     return this.#workers.values();
   }
 
-  /** Omits the external workers that have shut down cleanly. They stay only until their leases expire. */
+  /** The workers that have not left. */
   listed(): AttachedWorker[] {
-    const hasStopped = (worker: AttachedWorker): boolean =>
-      !worker.connected && worker.running === 0 && this.isDraining(worker);
-    return [...this.all()].filter((one) => !(isExternalWorker(one.id) && hasStopped(one)));
+    return [...this.all()].filter(({ id }) => !this.hasLeft(id));
+  }
+
+  /** An external worker that has shut down cleanly has left, although it is known until its lease expires. */
+  hasLeft(id: string): boolean {
+    const worker = this.#workers.get(id);
+    if (worker === undefined) return true;
+    const hasStopped = !worker.connected && worker.running === 0 && this.isDraining(worker);
+    return hasStopped && isExternalWorker(id);
   }
 
   get(id: string): AttachedWorker | undefined {

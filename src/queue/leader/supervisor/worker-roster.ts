@@ -85,7 +85,7 @@ export class WorkerRoster {
     for (const [id, tracked] of this.#tracked) {
       if (this.#isAvailable(tracked, nowMs)) tracked.availableAtMs = nowMs;
       if (!isExternalWorker(id) || this.#isProposing) continue;
-      const hasLeft = workers.get(id) === undefined;
+      const hasLeft = workers.hasLeft(id);
       if (recorded?.[hasLeft ? "departed" : "attached"].has(id) === false)
         records.push(this.#recordOf(tracked, hasLeft ? nowMs : 0));
       else if (hasLeft) this.#tracked.delete(id);
