@@ -233,10 +233,9 @@ export class PendingSet {
     for (const line of this.#levels.linesOf(queue)) {
       if (orderChanged) line.evictAllKeys();
       line.unblockAll();
-      if (this.#context.gate.isPaused(queue, line.type)) {
-        this.#pausedLines.add(line);
-        line.trim();
-      } else this.#pausedLines.delete(line);
+      // A paused line keeps its tasks until the memory is needed, so that it can resume without a read.
+      if (this.#context.gate.isPaused(queue, line.type)) this.#pausedLines.add(line);
+      else this.#pausedLines.delete(line);
     }
   }
 
