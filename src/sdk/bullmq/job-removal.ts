@@ -1,7 +1,7 @@
 // Removes a job with its children.
 import { VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
-import type { Change, Condition } from "../../gen/mesh/v1/transaction.js";
+import type { Change, Condition, TaskRef } from "../../gen/mesh/v1/transaction.js";
 import { deleteTask, edit, exists, inState, not, stopWhen, when } from "./changes.js";
 import { releaseClaim } from "./deduplication.js";
 import { childrenOf, unprocessedChildren } from "./dependencies.js";
@@ -28,7 +28,8 @@ class Removal {
     if (this.isUnprocessedOnly && (isActive || job.state === TaskState.DEAD)) return;
     this.isLocked ||= isActive;
     if (job.blocks) this.changes.push(edit(ref, { detaches: true }));
-    if (withChildren) await this.addChildren(queue, job);
+    const mayHaveChildren = job.task.children !== undefined || job.envelope.v === undefined;
+    if (withChildren && mayHaveChildren) await this.addChildren(queue, ref);
     const state = stateOf(job);
     const removed = (prev: string): Change =>
       queue.publish({ event: "removed", jobId: job.id, prev });
@@ -43,20 +44,18 @@ class Removal {
     );
   }
 
-  async addChildren(queue: MeshQueue, job: Job): Promise<void> {
-    if (job.task.children === undefined && job.envelope.v !== undefined) return;
-    const ref = queue.taskRef(job.task.id);
+  async addChildren(queue: MeshQueue, ref: TaskRef): Promise<void> {
     const outcomes = this.isUnprocessedOnly ? [] : (["processed", "ignored", "failed"] as const);
-    const finished = (
-      await Promise.all(outcomes.map((outcome) => childrenOf(queue, ref, outcome)))
-    ).flat();
-    const found = finished.map(async ([jobKey]) => {
+    const [unprocessed, ...finished] = await Promise.all([
+      unprocessedChildren(queue, ref),
+      ...outcomes.map((outcome) => childrenOf(queue, ref, outcome)),
+    ]);
+    const found = finished.flat().map(async ([jobKey]) => {
       const { prefix, queueName, id } = queue.parseJobKey(jobKey);
       const childQueue = queue.sibling(queueName, prefix);
       return [childQueue, await childQueue.findJob(id)] as const;
     });
-    const children = await Promise.all([Promise.all(found), unprocessedChildren(queue, ref)]);
-    for (const [childQueue, child] of children.flat())
+    for (const [childQueue, child] of [...(await Promise.all(found)), ...unprocessed])
       if (child !== undefined) await this.addJob(childQueue, child, true);
   }
 }
@@ -107,10 +106,9 @@ export async function removeJob(
 
 export async function removeUnprocessedChildren(queue: MeshQueue, jobId: string): Promise<void> {
   for (let isApplied = false; !isApplied;) {
-    const job = await queue.findJob(jobId);
-    if (job === undefined) return;
     const removal = new Removal(true);
-    await removal.addChildren(queue, job);
+    await removal.addChildren(queue, queue.jobRef(jobId));
+    if (removal.changes.length === 0) return;
     isApplied = (await queue.transact(removal.changes, { conditions: removal.conditions })).applied;
   }
 }

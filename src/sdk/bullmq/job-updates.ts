@@ -45,7 +45,7 @@ async function changeJob(
   queue: MeshQueue,
   jobId: string,
   command: string,
-  plan: (job: Job, ref: TaskRef) => Change[],
+  plan: (job: Job, ref: TaskRef) => Change[] | Promise<Change[]>,
 ): Promise<void> {
   for (let isApplied = false; !isApplied;) {
     const job = await findListedJob(queue, jobId);
@@ -53,7 +53,7 @@ async function changeJob(
       throw command === "promote"
         ? notInState(jobId, "delayed", command)
         : missingJob(jobId, command);
-    const changes = plan(job, { ...queue.taskRef(job.task.id), states: [job.state] });
+    const changes = await plan(job, { ...queue.taskRef(job.task.id), states: [job.state] });
     const conditions = [isUnchanged(queue, job)];
     isApplied = (await queue.transact(changes, { conditions }, { scope: queue.callerScope }))
       .applied;
@@ -208,18 +208,15 @@ export async function removeFromParent(
 ): Promise<boolean> {
   const command = "removeChildDependency";
   const { prefix, queueName, id } = queue.parseJobKey(parentKey);
-  const [child, parent] = await Promise.all([
-    queue.findJob(jobId),
-    queue.sibling(queueName, prefix).findJob(id),
-  ]);
-  if (child === undefined) throw missingJob(jobId, command);
-  if (parent === undefined) throw missingParent(parentKey, command);
+  const parent = queue.sibling(queueName, prefix).findJob(id);
   let isRemoved = false;
-  await changeJob(queue, jobId, command, (job, ref) => {
+  const removal = changeJob(queue, jobId, command, async (job, ref) => {
+    if ((await parent) === undefined) throw missingParent(parentKey, command);
     const current = parentOf(job);
     isRemoved =
       job.blocks && current !== undefined && `${current.queueKey}:${current.id}` === parentKey;
     return isRemoved ? [edit(ref, { detaches: true }), ...writeChanges(ref, { parent: null })] : [];
   });
+  await Promise.all([removal, parent]);
   return isRemoved;
 }
