@@ -1,4 +1,5 @@
 // The queues, jobs and workers that BullMQ's cases use.
+import { once } from "node:events";
 import { FlowProducer, Queue, QueueEvents, QueueEventsProducer, Worker } from "bullmq";
 import { defer, newName, times } from "./serve.mjs";
 
@@ -172,9 +173,10 @@ export async function servedQueue() {
   return { queue, worker };
 }
 
-/** Like `servedQueue`, with its events. They begin with the first, so that none is missed. */
+/** Like `servedQueue`, with a listener that has received the events of that job. */
 export async function watchedQueue() {
   const { queue } = await servedQueue();
-  const events = await opened(new QueueEvents(queue.name, { ...OPTIONS, lastEventId: "0-0" }));
+  const events = new QueueEvents(queue.name, { ...OPTIONS, lastEventId: "0-0" });
+  await Promise.all([opened(events), once(events, "completed")]);
   return { queue, events, producer: await opened(new QueueEventsProducer(queue.name, OPTIONS)) };
 }
