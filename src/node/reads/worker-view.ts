@@ -40,9 +40,9 @@ export class WorkerView {
     const { leadership, machine } = this.#node;
     const workers = leadership.leader?.workers;
     if (workers === undefined) return [];
+    const attached = Array.from(workers.all(), ({ id }) => id).filter((id) => !workers.hasLeft(id));
     // A worker that has been silent since before the election is known only by its tasks.
-    const ids = new Set([...workers.listed().map(({ id }) => id), ...machine.table.nodes()]);
-    return [...ids]
+    return [...new Set([...attached, ...machine.table.nodes()])]
       .filter(isExternalWorker)
       .sort()
       .map((id) => this.#describe(id, workers.get(id)));

@@ -157,11 +157,12 @@ export class Transitions {
     const dueAtMs = fromMs + cappedMs(delayMs);
     const placement = atTime(this.#queue.session.clock.meshTimeOf(dueAtMs));
     const event = { event: "delayed", jobId: this.held.job.id, delay: dueAtMs };
-    const changes = [
-      edit(this.#ref, { placement }),
-      ...writeChanges(this.#ref, { delay: delayMs }),
-    ];
-    await this.#requeue(fields, [...changes, this.#queue.publish(event)], false);
+    const changes = [edit(this.#ref, { placement }), this.#queue.publish(event)];
+    await this.#requeue(
+      fields,
+      [...writeChanges(this.#ref, { delay: delayMs }), ...changes],
+      false,
+    );
   }
 
   /** @param fields see `delay`. Such a job goes to the front of the queue. */

@@ -5,13 +5,10 @@ import { AttemptOutcome } from "../../../gen/mesh/v1/task.js";
 import { endedByReport, isRollback } from "../../state/assignment-rules.js";
 import type { AssignmentTable } from "../../state/assignment-table.js";
 import { isById } from "../../task/define-transaction.js";
-import { type PendingTask, pendingFromRelease, rankOfPlace } from "../../task/pending-task.js";
+import { type PendingTask, pendingFromRelease } from "../../task/pending-task.js";
 
-export interface Requeue {
-  /** It still has the place of its last attempt. */
-  readonly task: PendingTask;
-  readonly rank: number;
-}
+/** The task, which still has the place of its last attempt. */
+export type Requeue = PendingTask & { readonly place: string };
 
 /** @param rerankedIndex the last entry that may have changed the rank of a running task */
 export function requeueOf(
@@ -34,5 +31,5 @@ export function requeueOf(
   const onlyMoves = !detaches && (data ?? priority ?? rank ?? parentage) === undefined;
   if (!isOwn || !isAtBack || !onlyMoves || running.fence <= rerankedIndex) return undefined;
   const task = pendingFromRelease(running, { reason: AttemptOutcome.FAILED });
-  return { task: { ...task, attempts: attempt }, rank: rankOfPlace(place) };
+  return { ...task, attempts: attempt, place };
 }

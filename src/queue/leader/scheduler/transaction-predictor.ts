@@ -12,7 +12,7 @@ import type { ApplyOutcome } from "../../redis/apply/apply-outcome.js";
 import { mayMatchExisting, submissionsOf } from "../../state/definition-rules.js";
 import type { AssignmentTable } from "../../state/assignment-table.js";
 import { MAX_TASKS_PER_ENTRY, taskSequence } from "../../state/committed-entry.js";
-import { pendingFromDefinition, placeOfSubmission } from "../../task/pending-task.js";
+import { pendingFromDefinition, placeOfSubmission, rankOfPlace } from "../../task/pending-task.js";
 import { JobNumbers, type PlainAddition, plainAdditionOf } from "./job-numbers.js";
 import { type KeyedAddition, RecentWrites } from "./keyed-additions.js";
 import { type Requeue, requeueOf } from "./requeues.js";
@@ -68,7 +68,7 @@ export class TransactionPredictor {
   readonly #uncertainQueues = new Map<string, number>();
   /** The pending tasks in memory reflect Redis up to this entry. */
   #loadedIndex = 0;
-  /** The last entry that may have changed the rank of a running task. Its assignment would show the old one. */
+  /** The last entry that may have changed the rank of a running task, as any of an earlier term may have. */
   #rerankedIndex = 0;
   #entry = { index: 0, atMs: 0, submissions: 0, requeues: 0, isUncertain: false };
 
@@ -82,10 +82,8 @@ export class TransactionPredictor {
   }
 
   beginEntry(index: number, atMs: number): void {
-    if (this.#entry.index === 0) {
-      this.#writes.recordUnknown(index - 1);
-      this.#rerankedIndex = index - 1;
-    }
+    if (this.#entry.index === 0) this.#writes.recordUnknown(index - 1);
+    this.#rerankedIndex ||= index - 1;
     this.#entry = { index, atMs, submissions: 0, requeues: 0, isUncertain: false };
   }
 
@@ -252,8 +250,8 @@ export class TransactionPredictor {
     const { index, atMs } = this.#entry;
     // Redis's tick may be higher, because it counts other changes too. The order is the same.
     const tick = MAX_TASKS_PER_ENTRY + ++this.#entry.requeues;
-    const place = placeOfSubmission(requeue.rank, index, tick);
-    this.#parts.pending.add({ ...requeue.task, place, runAtMs: atMs }, index);
+    const place = placeOfSubmission(rankOfPlace(requeue.place), index, tick);
+    this.#parts.pending.add({ ...requeue, place, runAtMs: atMs }, index);
     return true;
   }
 

@@ -136,11 +136,6 @@ export class WorkerDirectory {
     return this.#workers.values();
   }
 
-  /** The workers that have not left. */
-  listed(): AttachedWorker[] {
-    return [...this.all()].filter(({ id }) => !this.hasLeft(id));
-  }
-
   /** An external worker that has shut down cleanly has left, although it is known until its lease expires. */
   hasLeft(id: string): boolean {
     const worker = this.#workers.get(id);
@@ -348,7 +343,8 @@ export class WorkerDirectory {
     const freeSlotsById = new Map(
       this.offers(policy).map(({ worker, freeSlots }) => [worker.id, freeSlots]),
     );
-    return this.listed().map((worker) => ({
+    const present = [...this.#workers.values()].filter(({ id }) => !this.hasLeft(id));
+    return present.map((worker) => ({
       node: worker,
       state: this.stateOf(worker),
       acceptsWork: this.acceptsWork(worker),

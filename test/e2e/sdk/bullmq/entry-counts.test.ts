@@ -195,6 +195,26 @@ test("a call for one job takes one entry if it writes, and reads first only to c
   expect(await queue.count()).toBe(0);
 });
 
+test("concurrent removals read nothing, and a change of a flow reads once", async () => {
+  const app = await openAtFollower("removals");
+  const [queue, job] = [app.queue(), { name: "job", queueName: app.name, data: {} }];
+  const jobs = await queue.addBulk(Array.from({ length: 2 * REPETITIONS }, () => job));
+  const flows = await app
+    .flows()
+    .addBulk(Array.from({ length: REPETITIONS }, () => ({ ...job, children: [job, job] })));
+  const write = { transact: 1, entries: 1 };
+  const readAndWrite = { queryQueue: 1, ...write };
+
+  expect(await costOf(() => Promise.all(jobs.splice(0, 2).map((one) => one.remove())))).toEqual(
+    write,
+  );
+  expect(await costOf(async (n) => flows[n].children?.[0].job.removeChildDependency())).toEqual(
+    readAndWrite,
+  );
+  expect(await costOf((n) => flows[n].job.removeUnprocessedChildren())).toEqual(readAndWrite);
+  expect(await queue.getWaitingCount()).toBe(2 * REPETITIONS);
+});
+
 test("an attempt that is retried takes one entry, like one that completes", async () => {
   const app = await openAtFollower("retried");
   const [jobs, attempts] = [10, 5];

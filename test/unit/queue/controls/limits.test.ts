@@ -4,7 +4,7 @@ import { describe, expect, test } from "vitest";
 import { ConfigureLimitCommand } from "../../../../src/gen/mesh/v1/command.js";
 import type { Limit } from "../../../../src/gen/mesh/v1/limit.js";
 import { QueueGates } from "../../../../src/queue/controls/queue-gates.js";
-import { PendingSet } from "../../../../src/queue/pending/pending-set.js";
+import { PENDING_LIMITS, PendingSet } from "../../../../src/queue/pending/pending-set.js";
 import { NO_LIMIT } from "../../../../src/queue/state/limit-table.js";
 import { NO_LIMITS, QueueTable } from "../../../../src/queue/state/queue-table.js";
 import type { PendingTask } from "../../../../src/queue/task/pending-task.js";
@@ -189,6 +189,23 @@ describe("a key's own settings", () => {
 
     expect(s.pending.linesToRead(s.nowMs)).toHaveLength(1);
   });
+});
+
+test("a paused queue keeps its tasks in memory until other queues need it", () => {
+  const s = new Scheduler();
+  s.pending = new PendingSet({ gate: s.gates, limits: { ...PENDING_LIMITS, maxTasks: 100 } });
+  const fillAndPause = (name: string, redisIndex: number): number => {
+    s.add(name, 100, { queue: name });
+    s.gates.configure({ name, paused: true, limits: undefined, configured: undefined }, s.nowMs);
+    s.pending.controlsChanged(name, false);
+    s.pending.redisReached(redisIndex, () => undefined);
+    return s.pending.size;
+  };
+
+  const sizes = ["a", "b", "c"].map((name, position) => fillAndPause(name, 100 * (position + 1)));
+
+  expect(sizes).toEqual([100, 200, 100]);
+  expect(s.start()).toEqual([]);
 });
 
 describe("a named limit", () => {
