@@ -138,7 +138,7 @@ export class Intake {
     this.interrupt();
     this.#stopUnclaimedTimer?.();
     const closings = this.#lanes.map((lane) =>
-      lane.close(abandoned.filter((one) => one.lane === lane).map((one) => one.assignment)),
+      lane.close(abandoned.some((one) => one.lane === lane)),
     );
     await Promise.all(closings);
   }

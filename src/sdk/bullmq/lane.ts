@@ -73,8 +73,8 @@ export class Lane {
     cell: this.#cell,
     reportsTimes: true,
   });
-  /** The started attempts that the log has not ended, by `keyOf`, with what resolves a pending hand-back. */
-  readonly #started = new Map<string, (() => void) | undefined>();
+  /** The started attempts that the log has not ended, by `keyOf`. One with a pending hand-back has `resolve`. */
+  readonly #started = new Map<string, { assignment: HeldAttempt; resolve?: () => void }>();
   #opened: Promise<void> | undefined;
   #worker: MeshWorker | undefined;
   #capacity: Capacity = { slots: 1, isPaused: true };
@@ -151,16 +151,19 @@ export class Lane {
     return undefined;
   }
 
-  /** Resolves once the reports are durable or the wait for them has timed out. */
-  async close(abandoned: readonly TaskAssignment[]): Promise<void> {
+  /** Resolves once the reports are durable or the wait for them has timed out. See `MeshWorker.stop`. */
+  async close(abandons: boolean): Promise<void> {
     this.#isClosed = true;
     this.pause();
     await this.#opened?.catch(() => undefined);
     // The last reports need a few more microtasks to reach the outbox.
     await new Promise((resolve) => setImmediate(resolve));
     this.#outbox.flush();
-    await this.#worker?.stop(0, abandoned);
-    for (const resolve of this.#started.values()) resolve?.();
+    // These are abandoned, or a transaction has ended them, which a follower may report only at the next heartbeat.
+    const unreported = [...this.#started.values()].filter(({ resolve }) => resolve === undefined);
+    const attempts = unreported.map(({ assignment }) => assignment);
+    await this.#worker?.stop(0, attempts, abandons);
+    for (const { resolve } of this.#started.values()) resolve?.();
     this.#onAttached();
   }
 
@@ -244,7 +247,7 @@ export class Lane {
   }
 
   #attemptOf({ number, assignment }: Assign, settle: (result: AttemptResult) => void): Attempt {
-    this.#started.set(keyOf(assignment), undefined);
+    this.#started.set(keyOf(assignment), { assignment });
     this.outlook.settle(assignment.taskId);
     let isHeld = true;
     this.#runner.running.get(number)?.onRequested((reason) => {
@@ -255,7 +258,9 @@ export class Lane {
       if (!isHeld) return Promise.resolve();
       isHeld = false;
       settle(result);
-      return new Promise((resolve) => this.#started.set(keyOf(assignment), resolve));
+      return new Promise((resolve) =>
+        this.#started.set(keyOf(assignment), { assignment, resolve }),
+      );
     };
     return {
       lane: this,
@@ -274,7 +279,7 @@ export class Lane {
       // A task that was returned is pending again.
       if (!this.#started.has(key)) this.outlook.invalidate();
       this.outlook.settle(attempt.taskId);
-      this.#started.get(key)?.();
+      this.#started.get(key)?.resolve?.();
       this.#started.delete(key);
     }
   }

@@ -205,18 +205,19 @@ export class MeshWorker {
   /**
    * Stops taking tasks, gives running ones `graceMs` to finish, and waits for the mesh to acknowledge their
    * outcomes.
-   * @param abandoned attempts of a paused worker that cannot be stopped. They last until the lease expires.
+   * @param unreported attempts that need no report
+   * @param abandons whether some of those still run, and cannot be stopped. They last until the lease expires.
    */
-  async stop(graceMs: number, abandoned: readonly HeldAttempt[] = []): Promise<void> {
+  async stop(graceMs: number, unreported: HeldAttempt[] = [], abandons = false): Promise<void> {
     // The attempts of a worker that has announced its shutdown would not count as lost.
-    if (abandoned.length === 0) this.#draining = true;
-    else this.#leaveWitnesses();
+    if (abandons) this.#leaveWitnesses();
+    else this.#draining = true;
     this.#group.streamOf(this.#member)?.reconnectNow();
     this.#resendHello();
     this.#markActive();
     this.#options.application.returnPrefetched();
     const index = this.#tasks.seenIndex;
-    const endings = abandoned.map((one) => ({ ...one, cause: AttemptEndingCause.RELEASED }));
+    const endings = unreported.map((one) => ({ ...one, cause: AttemptEndingCause.RELEASED }));
     this.#agent?.entryApplied({ index, changes: this.#tasks.recordEnded(index, endings) });
     await this.#agent?.stop(graceMs, { awaitsAssignments: this.#draining });
     this.#stalls?.stop();

@@ -5,6 +5,7 @@ import { Duplex } from "node:stream";
 import { setTimeout as sleep } from "node:timers/promises";
 import { setDefaultBackendFactory } from "bullmq";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { ExternalWorker } from "../../../../src/node/relay/external-worker.js";
 import { MeshCalls } from "../../../../src/rpc/calls/mesh-calls.js";
 import { newOperation } from "../../../../src/rpc/transport/operation-id.js";
 import type { QueryResult } from "../../../../src/gen/mesh/v1/query.js";
@@ -93,11 +94,13 @@ test("no job is active unless getNextJob has returned it", async () => {
   ]);
 });
 
-test("a worker that has closed is no longer listed", async () => {
+test("a worker closes without returning the job that it has completed, and is never lost", async () => {
   const app = await openAtFollower("closed");
   const worker = app.worker(() => Promise.resolve(), { name: "closed" });
   await Promise.all([completion(worker), app.queue().add("job", {})]);
   const states = new Set<string>();
+  const received = vi.spyOn(ExternalWorker.prototype, "onMessage");
+  onTestFinished(() => received.mockRestore());
 
   await worker.close();
   await waitFor("the worker is gone", async () => {
@@ -107,6 +110,7 @@ test("a worker that has closed is no longer listed", async () => {
   });
 
   expect(states).not.toContain("lost");
+  expect(received.mock.calls.map(([{ $case }]) => $case)).not.toContain("reports");
 });
 
 test("a job on an idle queue takes two entries", async () => {
