@@ -1,6 +1,7 @@
 // The protobuf writer of the generated code. It produces the same bytes as the library's, but allocates
 // once per message: fields collect in a reused buffer, and large byte fields are copied only at the end.
 import { BinaryWriter } from "@bufbuild/protobuf/wire";
+import { allocateMessage } from "./frame.js";
 import type { Payload } from "./payload.js";
 
 const INITIAL_BYTES = 16 * 1024;
@@ -43,7 +44,7 @@ export class WireWriter {
 
   /** Like `finish`, for a message that is sent and dropped: a small one shares Node's buffer pool. */
   finishPooled(): Buffer {
-    const message = Buffer.allocUnsafe(this.length);
+    const message = allocateMessage(this.length);
     this.finishInto(message, 0);
     return message;
   }

@@ -56,7 +56,7 @@ export class TaskStore extends Keyspace {
    * Reads separately stored task data, "" if it is missing. If there is too much for one read, returns only the
    * first tasks, but at least one.
    */
-  async firstData(ids: readonly string[]): Promise<ReadonlyMap<string, string>> {
+  async firstData(ids: readonly string[]): Promise<ReadonlyMap<string, Buffer | string>> {
     if (ids.length === 0) return new Map();
     const lengths = await runPipeline(this.redis, (pipeline) => {
       for (const id of ids) pipeline.strlen(this.keys.data(id));
@@ -66,7 +66,10 @@ export class TaskStore extends Keyspace {
       bytes += lengths[count] as number;
       count += 1;
     }
-    return this.#texts("data", ids.slice(0, count));
+    const first = ids.slice(0, count);
+    const keys = first.map((id) => this.keys.data(id));
+    const values = await readValues(this, keys);
+    return new Map(first.map((id, i) => [id, values[i] ?? ""]));
   }
 
   /** States by ID, in the requested order. Unknown IDs are omitted. */

@@ -2,10 +2,12 @@
 import type { ClientOptions } from "@grpc/grpc-js";
 
 import { MAX_MESSAGE_BYTES } from "./fixed-limits.js";
+import { installFraming } from "./framing.js";
 import { PING_TIMEOUT_MS } from "./keepalive.js";
 import { installNodeConnections, NODE_CONNECTION } from "./node-connections.js";
 
 installNodeConnections();
+installFraming();
 
 // Unlike https_proxy, grpc_proxy is set on purpose for gRPC.
 const { grpc_proxy = "", TASKMESH_USE_PROXY = String(grpc_proxy !== "") } = process.env;

@@ -2,6 +2,7 @@ import { BinaryWriter } from "@bufbuild/protobuf/wire";
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { TaskDefinition } from "../../../src/gen/mesh/v1/task.js";
+import { frameOf } from "../../../src/wire/frame.js";
 import { WireReader } from "../../../src/wire/reader.js";
 import { WireWriter } from "../../../src/wire/writer.js";
 
@@ -76,6 +77,30 @@ describe("WireWriter", () => {
 
   it("returns a message that retains no other memory", () => {
     expect(new WireWriter().string("abc").finish().buffer.byteLength).toBe(4);
+  });
+});
+
+describe("frameOf", () => {
+  const header = (length: number) => Buffer.from([0, 0, length >> 16, length >> 8, length]);
+
+  it.each([0, 1, 300, 100_000])("frames an encoded message of %i bytes in place", (size) => {
+    const encoded = new WireWriter().bytes(Buffer.alloc(size, 7)).finishPooled();
+    const frame = frameOf(encoded);
+    expect(frame.equals(Buffer.concat([header(encoded.length), encoded]))).toBe(true);
+    expect(frame.buffer).toBe(encoded.buffer);
+    expect(frame.byteOffset).toBe(encoded.byteOffset - 5);
+  });
+
+  it("copies any other message, and leaves the bytes before it unchanged", () => {
+    fc.assert(
+      fc.property(fc.uint8Array({ max: 3 }), fc.nat(8), (bytes, start) => {
+        const [memory, before] = [Buffer.from(bytes.buffer), [...bytes]];
+        const other = memory.subarray(start);
+        expect(frameOf(other)).toEqual(Buffer.concat([header(other.length), other]));
+        expect([...memory]).toEqual(before);
+      }),
+      { seed: 1 },
+    );
   });
 });
 

@@ -146,7 +146,7 @@ export class TaskSearch extends TaskStore {
     for (const [i, task] of tasks.entries()) {
       let isMatch = matches[i] === "yes";
       if (matches[i] === "by-data") {
-        const text = data.get(task.id);
+        const text = data.get(task.id)?.toString();
         const state = states[i];
         if (text === undefined || !state) break;
         isMatch = matcher.match(state, text) === "yes";
