@@ -167,13 +167,13 @@ export class PendingSet {
     this.#trim();
   }
 
-  /** Adds a task that Redis reports as the head of its ordered key. */
-  addHead(task: PendingTask): void {
+  /** Records the task that Redis reports as the head of its ordered key, and adds it if it is free to start. */
+  setHead(task: PendingTask, isFree: boolean): void {
     if (!this.isOrdered(task.queue) || this.get(task.id) !== undefined) return;
-    // Evict any newer head. A child that was the head in its parent's place loses that place when the parent
-    // does.
+    // Evict any newer head. A parent that has yielded its key takes it back when it wakes or dies, and a child that was
+    // the head in its parent's place loses that place when the parent does.
     for (const line of this.#levels.linesOf(task.queue)) line.evictKey(keyOf(task), task.sequence);
-    this.#lineFor(task).addHead(task);
+    if (isFree) this.#lineFor(task).addHead(task);
   }
 
   /** Removes a task that is no longer pending. Returns it if it was in memory. */

@@ -26,6 +26,7 @@ const tasks = defineTasks({
   page: task<number>({ queue: "pages", onParentFailure: "cancel" }),
   entry: task<string>({ maxAttempts: 1 }),
   transfer: task({ maxAttempts: 1 }),
+  statement: task({ queue: "statements" }),
 });
 
 const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-keys-"));
@@ -79,6 +80,10 @@ beforeAll(async () => {
         const { dead, completed } = await ctx.waitForChildren({ failFast: true });
         if (dead > 0) throw new Error("a child has died");
         return completed;
+      },
+      statement: async (_task, ctx) => {
+        await ctx.submit("entry", "never", { delayMs: 3_600_000 });
+        await ctx.waitForChildren({ descendants: true });
       },
       page: () => undefined,
       entry: ({ data }) => {
@@ -189,4 +194,21 @@ test("failFast ends a wait, and a retry of the failed work continues the sibling
   await client.retry(id, { failed: true });
   expect(await client.wait(id)).toMatchObject({ result: 3 });
   expect(entries.filter((entry) => entry !== "fee")).toEqual(["first", "second"]);
+});
+
+test("a parent that has let later tasks overtake it holds its key again when it dies", async () => {
+  const options = { queue: "statements", concurrencyKey: "acme" };
+  const blocked = { ...options, uses: { bank: 1 } };
+  await client.limits.set("bank", { concurrency: 1 });
+  await client.limits.block("bank", 600_000);
+  await client.queues.limit("statements", { perKey: { ordered: true } });
+  const parent = await client.submit("statement", undefined, { ...options, deadlineMs: 3_000 });
+  const next = await client.submit("entry", "next", blocked);
+  await waitFor("the parent is dead", async () => (await client.get(parent.id)).status === "dead");
+  await client.limits.block("bank", 0);
+  const other = await client.submit("entry", "other", { ...blocked, concurrencyKey: "other" });
+  await other.result();
+  expect(await client.get(next.id)).toMatchObject({ status: "pending" });
+  await client.cancel(parent.id);
+  await next.result();
 });

@@ -180,10 +180,8 @@ export class Backlog {
     while (keys.length > 0) {
       const page = keys.splice(0, this.#readLimit);
       const heads = await reader.readAtIndex(redisIndex, () => reader.keyHeads(page));
-      for (const { task, isPending } of heads) {
-        if (isPending && !speculativeState.isTaken(task.id))
-          pending.addHead(pendingFromRedis(task));
-      }
+      for (const { task, isPending } of heads)
+        pending.setHead(pendingFromRedis(task), isPending && !speculativeState.isTaken(task.id));
     }
   }
 }

@@ -74,8 +74,10 @@ export class Queues {
       return "its key is at a limit";
     const blocks = (other: Task): boolean =>
       other === task || certainty === "possible" || !(other.wasRetried || other.children.size > 0);
+    const holds = (other: Task): boolean =>
+      other.holdsKey && (certainty === "possible" || !other.diedAwaitingChildren);
     const [head] = this.tasks.where(
-      (other) => hasKey(other) && (other.holdsKey || (!other.isFinished && blocks(other))),
+      (other) => hasKey(other) && (holds(other) || (!other.isFinished && blocks(other))),
     );
     return ordered && head !== task ? `${head?.id} precedes it in its key` : undefined;
   }

@@ -52,6 +52,8 @@ export class Task {
   suspension: (Suspension & { mayWake?: boolean }) | undefined;
   /** It has died in an ordered queue. */
   holdsKey = false;
+  /** It may have yielded its key, and the leader learns of its death only from Redis. */
+  diedAwaitingChildren = false;
   /** It was cancelled because its parent had failed. */
   isOrphaned = false;
   /** The leader could know of its latest failure before Redis did. */
@@ -218,6 +220,7 @@ export class Tasks {
   }
 
   finishNow(task: Task, status: Status, atMs = this.nowMs): void {
+    task.diedAwaitingChildren = task.suspension?.children === true;
     this.move(task, status);
     [task.finishedAtMs, task.waitsFor] = [atMs, []];
     const { orderedQueues, isForeseen } = this.circumstances;
