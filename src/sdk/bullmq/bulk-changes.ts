@@ -22,7 +22,14 @@ import {
   write,
 } from "./changes.js";
 import { releaseClaim } from "./deduplication.js";
-import { isFinished, type Job, JOB_STATES, jobJsonOf, VISIBLE_STATES } from "./job-format.js";
+import {
+  isFinished,
+  type Job,
+  JOB_STATES,
+  jobJsonOf,
+  priorityOf,
+  VISIBLE_STATES,
+} from "./job-format.js";
 import { moveToWait } from "./job-updates.js";
 import { rangeOf } from "./listing.js";
 import { type MeshQueue, prefixQuery } from "./mesh-queue.js";
@@ -84,7 +91,7 @@ function isDone(reports: readonly Report[] | undefined): boolean {
   return reports?.every(({ tag }) => tag !== TAG.unread) ?? false;
 }
 
-/** Moves every job in a state to waiting. As in BullMQ, priorities are ignored. */
+/** Moves every job in a state to waiting, behind the others of its priority. */
 export async function moveAllToWait(
   queue: MeshQueue,
   state: TaskState,
@@ -93,7 +100,7 @@ export async function moveAllToWait(
   if (state === TaskState.DELAYED) await listUnlisted(queue, [TaskStatus.SCHEDULED]);
   const event = { event: "waiting", jobId: FROM_MESH.subjectId, prev: JOB_STATES.get(state) ?? "" };
   const move = [
-    edit(inState(CURRENT, state), { placement: atEnd(false), rank: 0 }),
+    edit(inState(CURRENT, state), { placement: atEnd(false) }),
     publish(queue.meshName, [event], CURRENT),
   ];
   // Only a failure stores the counters of a job's attempts. For the others, the retry has to.
@@ -108,7 +115,7 @@ export async function moveAllToWait(
     const changes = page.map((found) => {
       const job = queue.jobOf(found);
       const ref = { ...queue.taskRef(job.task.id), states: [state] };
-      return when([exists(ref)], ...moveToWait(queue, job, ref, 0, false));
+      return when([exists(ref)], ...moveToWait(queue, job, ref, priorityOf(job), false));
     });
     if (changes.length > 0) await queue.transact(changes);
   }

@@ -62,6 +62,25 @@ describe.for([REDIS, THREE_NODES])("on $name", { timeout: 180_000 }, ({ start })
     expect(namesOf(await queue.getJobs())).toEqual(["new"]);
   });
 
+  test.for(["delayed", "failed", "completed"] as const)(
+    "a %s job keeps its priority when all such jobs are moved to waiting",
+    async (state) => {
+      const queue = app.queue();
+      await queue.add("p5", {}, { priority: 5, delay: state === "delayed" ? HOUR_MS : 0 });
+      const worker = app.worker(async () => {
+        if (state === "failed") await Promise.reject(new Error("failed"));
+      });
+      await waitForCounts(queue, { [state]: 1 });
+      await worker.close();
+      await queue.add("p1", {}, { priority: 1 });
+      nextMillisecond();
+
+      await (state === "delayed" ? queue.promoteJobs() : queue.retryJobs({ state }));
+
+      expect(namesOf(await queue.getJobs("prioritized", 0, -1, true))).toEqual(["p1", "p5"]);
+    },
+  );
+
   test("the next job is active before a listener lowers the concurrency", async () => {
     const queue = app.queue();
     const gates = range(12).map(gate);

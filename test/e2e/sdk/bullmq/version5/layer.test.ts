@@ -29,10 +29,10 @@ beforeAll(async () => {
   const { taskmeshBackend } = load(
     path.join(packageRoot, "dist/sdk/bullmq/index.cjs"),
   ) as typeof Sdk;
-  bullmq6 = load(await bundleBullmq("bullmq", path.join(folder, "6.cjs"), "cjs")) as typeof Bullmq6;
-  newest = load(
-    await bundleBullmq("bullmq-newest", path.join(folder, "newest.cjs")),
+  bullmq6 = load(
+    await bundleBullmq("bullmq-older", path.join(folder, "6.cjs"), "cjs"),
   ) as typeof Bullmq6;
+  newest = load(await bundleBullmq("bullmq", path.join(folder, "newest.cjs"))) as typeof Bullmq6;
   // A pattern that is evaluated in the wrong zone must get another time.
   vi.stubEnv("TZ", "America/Lima");
   [mesh, redis] = await Promise.all([startMesh({ nodes: 1 }), RedisServer.start()]);

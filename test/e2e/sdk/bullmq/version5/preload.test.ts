@@ -38,10 +38,7 @@ function install(topLevel: string): void {
 beforeAll(async () => {
   buildCli();
   for (const topLevel of ["bullmq", "bullmq5", "none"]) install(topLevel);
-  await Promise.all([
-    bundleBullmq("bullmq5", bundles.old),
-    bundleBullmq("bullmq-newest", bundles.newest),
-  ]);
+  await Promise.all([bundleBullmq("bullmq5", bundles.old), bundleBullmq("bullmq", bundles.newest)]);
   [mesh, redis] = await Promise.all([startMesh({ nodes: 1 }), RedisServer.start()]);
 }, 300_000);
 
