@@ -831,6 +831,23 @@ def test_a_publish_follows_a_binding_that_replaces_one_for_another_key(topic):
     assert topic.publish() == ["a", "b"]
 
 
+@pytest.mark.parametrize("kind", ["direct", "topic"])
+def test_unbinding_and_binding_again_take_effect_whatever_the_process_has_declared(kind):
+    name = f"rebound-{uuid.uuid4().hex}"
+    with connect("") as broker:
+        channel = broker.default_channel
+        queue = kombu.Queue(name, kombu.Exchange(name, kind), "mail.eu", channel=channel)
+        queue.declare()
+        [binding] = channel.get_table(name)
+        # As another process would, this leaves the channel's own records alone.
+        channel.broker.exchanges.unbind(mesh.store, name, binding)
+        queue.declare()
+        assert channel.get_table(name) == [binding]
+        del channel.state.exchanges[name]
+        queue.unbind_from(name, "mail.eu")
+        assert channel.get_table(name) == []
+
+
 def test_a_table_has_the_bindings_of_every_page(topic, monkeypatch):
     monkeypatch.setattr(exchanges, "PAGE_SIZE", 2)
     for queue in "abc":

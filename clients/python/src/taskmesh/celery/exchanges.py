@@ -86,10 +86,14 @@ class Exchanges:
         self.is_interrupted = False
 
     def bind(self, store: Store, exchange: str, binding: Binding, expires: bool = False) -> None:
-        key, background = self._replace(exchange, binding), self._app.connection.background
+        key, background = self._key_of(exchange, binding), self._app.connection.background
         if expires:
             self._expiring.add(key)
             self._renewal = self._renewal or background.start(self._renew())
+        else:
+            self._expiring.discard(key)
+        if key in self._postponed:
+            return
         try:
             _write_if_allowed(store, self._write_of(key))
         except UnavailableError as error:
@@ -100,16 +104,15 @@ class Exchanges:
             self._tables.pop(exchange, None)
             background.start(self._bind_later(key))
 
-    def unbind(self, store: Store, exchange: str, binding: Binding) -> None:
-        deletion = Store.set_change(self._replace(exchange, binding), None)
-        _write_if_allowed(store, Transaction(queue=self._queue, changes=[deletion]))
+    def unbind(self, store: Store, exchange: str, *bindings: Binding) -> None:
+        keys = [self._key_of(exchange, binding) for binding in bindings]
+        self._postponed.difference_update(keys)
+        self._expiring.difference_update(keys)
+        deletions = [Store.set_change(key, None) for key in keys]
+        _write_if_allowed(store, Transaction(queue=self._queue, changes=deletions))
 
-    def _replace(self, exchange: str, binding: Binding) -> str:
-        """Cancels the pending writes of a binding, and returns its key."""
-        key = _binding_prefix(self._scoped(exchange)) + json.dumps(binding)
-        self._postponed.discard(key)
-        self._expiring.discard(key)
-        return key
+    def _key_of(self, exchange: str, binding: Binding) -> str:
+        return _binding_prefix(self._scoped(exchange)) + json.dumps(binding)
 
     def _write_of(self, key: str) -> Transaction:
         if key in self._expiring:

@@ -87,7 +87,7 @@ class RoutingChannel(virtual.Channel):
             self.broker.exchanges.listen(queue, exchange, pattern)
             if kind.type == "fanout" and not exchange.endswith(".pidbox"):
                 self.broker.exchanges.bind(self.store, exchange, FANOUT)
-        elif (exchange, binding) not in self.broker.bindings:
+        else:
             expires = queue == self._temporary_queue or exchange == WORKER_DIRECT_EXCHANGE.name
             self.broker.exchanges.bind(self.store, exchange, binding, expires)
             self.broker.bindings.add((exchange, binding))
@@ -95,12 +95,14 @@ class RoutingChannel(virtual.Channel):
     def queue_unbind(
         self, queue: str, exchange: str = "", routing_key: str = "", *args: Any, **kwargs: Any
     ) -> None:
-        binding = self.typeof(exchange).prepare_bind(queue, exchange, routing_key or "", None)
+        # Only a process that has declared the exchange knows its type.
+        kinds = (self.exchange_types[name] for name in ("direct", "topic"))
+        bindings = [kind.prepare_bind(queue, exchange, routing_key or "", None) for kind in kinds]
         if local := self.broker.exchanges.local.get(queue):
-            local.routes -= {(exchange, ""), (exchange, _pattern_of(binding))}
+            local.routes -= {(exchange, ""), *((exchange, _pattern_of(one)) for one in bindings)}
         else:
-            self.broker.exchanges.unbind(self.store, exchange, binding)
-            self.broker.bindings.discard((exchange, binding))
+            self.broker.exchanges.unbind(self.store, exchange, *bindings)
+            self.broker.bindings.difference_update((exchange, one) for one in bindings)
 
     def queue_delete(
         self, queue: str, if_unused: bool = False, if_empty: bool = False, **kwargs: Any
