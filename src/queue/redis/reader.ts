@@ -264,23 +264,21 @@ export class TaskReader extends TaskSearch {
     const [lanes, replies] = await Promise.all([
       pendingLanes,
       readAll(this, [
-        ...sets.map((key) => ["ZCARD", key] as const),
+        ...[keys.all, ...sets].map((key) => ["ZCARD", key] as const),
         ["ZRANGE", keys.queues, 0, -1],
       ]),
     ]);
-    const [scheduled, running, completed, dead, cancelled, queues] = replies as [
-      ...[number, number, number, number, number],
+    const [all, scheduled, running, completed, dead, cancelled, queues] = replies as [
+      ...[number, number, number, number, number, number],
       string[],
     ];
     const pendingByQueue = new Map(queues.map((name) => [name, 0]));
-    let pending = 0;
-    for (const lane of lanes) {
-      pending += lane.pending;
-      pendingByQueue.set(lane.queue, (pendingByQueue.get(lane.queue) ?? 0) + lane.pending);
-    }
+    for (const { queue, pending } of lanes)
+      pendingByQueue.set(queue, (pendingByQueue.get(queue) ?? 0) + pending);
     return {
       scheduled,
-      pending,
+      // The lanes are read in other calls, so their sum could miss a task that moves in between.
+      pending: all - scheduled - running - completed - dead - cancelled,
       running,
       completed,
       dead,

@@ -228,6 +228,13 @@ describe("assign", () => {
     expect(await log.reader.counts()).toMatchObject({ pending: 0, running: 1 });
   });
 
+  it("counts a task that becomes pending between the reads of the lanes and the totals", async () => {
+    await log.append(submit(definition("due", { runAtMs: AT_MS + 10 })));
+    const lanes = Promise.resolve(await log.reader.pendingQueues());
+    await log.append(promote(10), AT_MS + 10);
+    expect(await log.reader.counts(lanes)).toMatchObject({ scheduled: 0, pending: 1, running: 0 });
+  });
+
   it("accepts a scheduled task only if it is due", async () => {
     await log.append(submit(definition("due", { runAtMs: AT_MS + 10 })));
     const early = await log.append(assign(["due"]), AT_MS + 9);
