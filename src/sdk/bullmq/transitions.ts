@@ -224,7 +224,7 @@ export class Transitions {
     await this.#end(undefined, [event, ...releaseClaim(queue, job), deleteTask(this.#ref)], false);
   }
 
-  /** `retryJobs` and `promoteJobs` ignore a job's priority for one attempt. `changePriority` may have set another since. */
+  /** A stored or imported job can wait without its priority for one attempt. `changePriority` may have set another since. */
   #restorePriority(): Change[] {
     const { job } = this.held;
     const rank = this.#queue.session.rankOf(priorityOf(job));

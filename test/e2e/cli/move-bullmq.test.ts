@@ -286,10 +286,10 @@ test(
       { name: "new", data: {} },
       { name: "new", data: {}, opts: { jobId: "both" } },
     ]);
-    await queue.add("stalled", {}, { jobId: "stalled", deduplication });
+    await queue.add("stalled", {}, { jobId: "lost", deduplication });
     await worker.getNextJob("token");
     await queue.add("follower", {}, { deduplication });
-    await redis.del(`${prefix}:mail:stalled:lock`);
+    await redis.del(`${prefix}:mail:lost:lock`);
     const children = ["running", "sibling"].map((name) => ({ name, queueName: "mail" }));
     await flows.add({ name: "parent", queueName: "mail", children });
     const running = await worker.getNextJob("token");

@@ -1,5 +1,6 @@
 // Tests that this build opens the frozen data of releases. The expected values are each release's own responses.
-import * as bullmq from "bullmq";
+// The archives have a job with the ID "failed", which the latest BullMQ does not let an application add.
+import * as bullmq from "bullmq-older";
 import { describe, expect, onTestFinished, test } from "vitest";
 import * as backend from "../../../src/sdk/bullmq/index.js";
 import { packageRoot } from "../../support/built-cli.js";

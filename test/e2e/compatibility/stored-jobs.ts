@@ -109,7 +109,7 @@ async function storeJobs(released: Application, name: string): Promise<void> {
   const queue = released.queue(name);
   await queue.add("completed", { text: "Zoë 🧾" }, { deduplication: { id: "finished" } });
   await queue.add("removed", {}, { removeOnComplete: true, deduplication: throttle("orphan") });
-  await queue.add("fails", {}, { jobId: "failed" });
+  await queue.add("fails", {}, { jobId: "has-failed" });
   await queue.add("fails", {}, { jobId: "retried", attempts: 2, backoff: HOUR_MS });
   await released.runNext(name, 4, async (job) => {
     await job.updateProgress({ row: 7 });
@@ -246,7 +246,7 @@ async function expectJobsToRun(current: Application, stored: StoredJobs): Promis
   expect(await queue.getDeduplicationJobId("finished")).toBeNull();
   const ids = ["orphan", "unique", "throttled"].map((id) => addDuplicate(queue, id));
   expect(await Promise.all(ids)).toEqual(["2", idOf("third"), idOf("fourth")]);
-  for (const jobId of ["custom", "failed", "retried"]) await queue.add("again", {}, { jobId });
+  for (const jobId of ["custom", idOf("fails"), "retried"]) await queue.add("again", {}, { jobId });
   const added = await queue.add("new", {}, { deduplication: { id: "finished" } });
   expect(Number(added.id)).toBeGreaterThan(10);
 
