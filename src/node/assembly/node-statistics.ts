@@ -39,10 +39,12 @@ export function createStatistics(node: NodeContext): NodeStatistics {
   });
   const history =
     config.history.maxBytes > 0 ? recordHistory(node, { tasks, depths }, ledTerms) : undefined;
-  machine.onApplied(({ changes, term, forgottenQueues }) => {
+  machine.onApplied(({ index, changes, term, forgottenQueues }) => {
     for (const ledTerm of ledTerms) if (ledTerm < term) ledTerms.delete(ledTerm);
     tasks.recordApplied(changes, machine.lastAtMs, ledTerms.has(term));
-    if (forgottenQueues.length > 0) tasks.forgetQueues(forgottenQueues);
+    if (forgottenQueues.length === 0) return;
+    tasks.forgetQueues(forgottenQueues);
+    depths.forgetQueues(forgottenQueues, index);
   });
   machine.onRestored(() => tasks.skipTo(machine.lastAtMs));
   const replayDeadlineMs = performance.now() + STEP_MS;

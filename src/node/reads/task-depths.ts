@@ -52,15 +52,24 @@ export class TaskDepthReader {
   #stored: StoredDepths | undefined;
   /** Infinity while a read in the background is in flight. */
   #nextRefreshMs = 0;
+  /** The log index at which each queue was forgotten, until the stored depths are newer. */
+  readonly #forgottenAt = new Map<string, number>();
 
   constructor(node: NodeContext) {
     this.#node = node;
   }
 
+  /** A count that began before `index` would bring these queues back. */
+  forgetQueues(names: readonly string[], index: number): void {
+    for (const name of names) if (name !== OTHER) this.#forgottenAt.set(name, index);
+  }
+
   /** The current depths. Redis is read only if it has changed. @throws RedisUnavailable */
   async read(): Promise<TaskDepths> {
     const { table } = this.#node.machine;
-    const { all, queues } = await this.#storedDepths();
+    const { index, all, queues: storedQueues } = await this.#storedDepths();
+    for (const [name, at] of this.#forgottenAt) if (at <= index) this.#forgottenAt.delete(name);
+    const queues = new Map([...storedQueues].filter(([name]) => !this.#forgottenAt.has(name)));
     const runningByQueue = new Map<string, number>();
     const runningByType = new Map<string, number>();
     let total = 0;

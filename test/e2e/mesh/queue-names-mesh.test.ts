@@ -3,8 +3,10 @@ import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { setDefaultBackendFactory } from "bullmq";
 import { Redis } from "ioredis";
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
+import { TaskDepthReader } from "../../../src/node/reads/task-depths.js";
 import { RedisKeys } from "../../../src/queue/redis/keys.js";
+import { QueueReader } from "../../../src/queue/redis/queue-reader.js";
 import { SUPPORTED_VERSION } from "../../../src/queue/state/mesh-version.js";
 import { openQueue } from "../../../src/sdk/bullmq/factory.js";
 import { taskmeshBackend } from "../../../src/sdk/bullmq/index.js";
@@ -12,7 +14,13 @@ import { meshQueueName, NAME_KEY } from "../../../src/sdk/bullmq/names.js";
 import { Session } from "../../../src/sdk/bullmq/session.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
-import { Application, HOUR_MS, type TestQueue, waitForCounts } from "../sdk/bullmq/application.js";
+import {
+  Application,
+  gate,
+  HOUR_MS,
+  type TestQueue,
+  waitForCounts,
+} from "../sdk/bullmq/application.js";
 
 const DAY_MS = 24 * HOUR_MS;
 const KEYS = new RedisKeys("test");
@@ -92,6 +100,34 @@ describe("an obliterated queue", () => {
     await queues[0]?.obliterate();
     expect(await listed(true)).toEqual([]);
     expect((await namesInRedis()).filter((name) => name.includes("gone"))).toEqual([]);
+  });
+
+  test("is not brought back into the statistics by a count that began earlier", async () => {
+    const queue = newApplication("late").queue();
+    await queue.add("a", {}, { delay: HOUR_MS });
+    await waitForCounts(queue, { delayed: 1 });
+    const obliterated = gate();
+    const statusCounts = Reflect.get(QueueReader.prototype, "statusCounts");
+    let isHeld = false;
+    const reads = vi.spyOn(TaskDepthReader.prototype, "read");
+    vi.spyOn(QueueReader.prototype, "statusCounts").mockImplementation(async function (names) {
+      const counts = await statusCounts.call(this, names);
+      isHeld = true;
+      await obliterated.opened;
+      return counts;
+    });
+    onTestFinished(() => void vi.restoreAllMocks());
+    await waitFor("a count is in flight", async () => {
+      // Redis is counted only after it has changed.
+      await queue.add("b", {});
+      return isHeld;
+    });
+
+    await queue.obliterate();
+    obliterated.open();
+    await Promise.all(reads.mock.results.map(({ value }) => value as Promise<unknown>));
+
+    expect(await mesh.http.expectOk("GET", "/statistics")).toHaveProperty("queues", {});
   });
 
   test("stays listed if it has a task of another client", async () => {
