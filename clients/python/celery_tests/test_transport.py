@@ -844,7 +844,7 @@ def test_unbinding_and_binding_again_take_effect_whatever_the_process_has_declar
         queue.declare()
         assert channel.get_table(name) == [binding]
         del channel.state.exchanges[name]
-        queue.unbind_from(name, "mail.eu")
+        queue.unbind_from(queue.exchange, "mail.eu")
         assert channel.get_table(name) == []
 
 
