@@ -16,7 +16,7 @@ const CHECK_INTERVAL_MS = 500;
 
 /**
  * Uses open file description locks on Linux and flock on macOS. The package's own loader rejects Alpine, although the
- * binary needs nothing that musl lacks.
+ * binary needs nothing that musl lacks. The binary of version 1.6 crashes Node.js 20.
  */
 const NATIVE_LOCKS = `./prebuilds/${process.platform}-${process.arch}/fs-native-extensions.node`;
 
