@@ -240,13 +240,15 @@ async function expectQueueToResume(current: Application, name: string): Promise<
 /** Duplicates are detected, jobs run in order, and schedulers produce their next job. */
 async function expectJobsToRun(current: Application, stored: StoredJobs): Promise<void> {
   const name = stored.names.jobs;
-  const idOf = (jobName: string) =>
-    Object.values(stored.queues[name]?.jobs ?? {}).find((job) => job.name === jobName)?.id;
+  const jobs = Object.values(stored.queues[name]?.jobs ?? {});
+  const idOf = (jobName: string) => jobs.find((job) => job.name === jobName)?.id;
   const queue = current.queue(name);
   expect(await queue.getDeduplicationJobId("finished")).toBeNull();
   const ids = ["orphan", "unique", "throttled"].map((id) => addDuplicate(queue, id));
   expect(await Promise.all(ids)).toEqual(["2", idOf("third"), idOf("fourth")]);
-  for (const jobId of ["custom", idOf("fails"), "retried"]) await queue.add("again", {}, { jobId });
+  const failingIds = jobs.filter((job) => job.name === "fails").map(({ id }) => id);
+  expect(failingIds).toHaveLength(2);
+  for (const jobId of ["custom", ...failingIds]) await queue.add("again", {}, { jobId });
   const added = await queue.add("new", {}, { deduplication: { id: "finished" } });
   expect(Number(added.id)).toBeGreaterThan(10);
 
