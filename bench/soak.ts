@@ -47,8 +47,8 @@ const LIMITS = {
 
 const command = benchmark(
   "soak",
-  "Runs BullMQ jobs and flows, Celery chords, and workflows in both languages on three machines from init, " +
-    "while workers and queues come and go. Every second worker is killed. The limits on retention, history, " +
+  "Runs BullMQ jobs and flows, Celery chords, batches, and workflows, live output and shared limits in both " +
+    "languages on three machines from init, while workers, queues, tenants and limits come and go. Every second worker is killed. The limits on retention, history, " +
     `events and the log are lowered. Each of ${SAMPLES} samples has the memory, files and threads of every process, the ` +
     `disk usage and the elements in Redis. It fails if a figure grows over ${GROWTH_LIMIT} times from the second ` +
     "quarter to the last, or if a load makes no progress. What expires after a day or a week is exempt.",

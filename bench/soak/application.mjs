@@ -1,4 +1,4 @@
-// The Node.js application of the soak test. It runs BullMQ jobs, and with the argument "worker" also workflows.
+// The Node.js application of the soak test. It runs BullMQ jobs, and with the argument "worker" also native tasks.
 // Otherwise it submits both, and prints the rounds that it has completed for each line that it reads.
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -10,6 +10,7 @@ import { createWorker, NonRetryableError, workflow } from "taskmesh/worker";
 const OPTIONS = { connection: {} };
 const TIMEOUT_MS = 60_000;
 const TEXT = "x".repeat(1_000);
+const CHUNKS = 20;
 
 setDefaultBackendFactory(taskmeshBackend());
 
@@ -20,7 +21,18 @@ const order = workflow(async ({ data }, ctx) => {
   await ctx.invoke("echo", data, { queue: "orders" });
   if ((await ctx.waitForEvent("approval")) !== true) throw new NonRetryableError("rejected");
 });
-const handlers = { order, echo: (/** @type {{data: unknown}} */ { data }) => data };
+/** @type {import("taskmesh/worker").Handler} */
+const answer = async (_task, ctx) => {
+  for (let chunk = 0; chunk < CHUNKS; chunk += 1) {
+    ctx.stream(chunk);
+    await sleep(20);
+  }
+};
+const embed = {
+  batch: { size: 5, waitMs: 50 },
+  handler: (/** @type {readonly {data: unknown}[]} */ tasks) => tasks.map(({ data }) => data),
+};
+const handlers = { order, answer, embed, echo: (/** @type {{data: unknown}} */ { data }) => data };
 const worker = new Worker("jobs", processJob, { ...OPTIONS, concurrency: 10 });
 
 if (process.argv[2] === "worker") {
@@ -43,6 +55,7 @@ async function produce() {
   const events = new QueueEvents("jobs", OPTIONS);
   const flows = new FlowProducer(OPTIONS);
   await queue.upsertJobScheduler("tick", { every: 5_000 });
+  await client.limits.set("llm", { rate: { count: 100_000, perMs: 1_000 }, concurrency: 20 });
 
   /** @type {Record<string, {rounds: number, failures: number}>} */
   const progress = {};
@@ -97,6 +110,35 @@ async function produce() {
     if (at % 10 === 0) await client.cancel(task.id);
     else await client.sendEvent(task.id, "approval", at % 10 !== 1);
     await client.wait(task.id, { timeoutMs: TIMEOUT_MS });
+  });
+
+  void repeat("Node.js streams", 1_000, async (at) => {
+    const { id } = await client.submit("answer", at, { queue: "orders", uses: { llm: 900 } });
+    let chunks = 0;
+    for await (const item of client.stream(id, { signal: AbortSignal.timeout(TIMEOUT_MS) })) {
+      if (item.type !== "chunk") continue;
+      chunks = item.restarted ? 1 : chunks + 1;
+      // Every third reader leaves early.
+      if (at % 3 === 0) return;
+    }
+    if (chunks !== CHUNKS) throw new Error(`task ${id} streamed ${chunks} of ${CHUNKS} chunks`);
+  });
+
+  void repeat("tenants and limits", 3_000, async (at) => {
+    const name = `customer-${at}`;
+    await client.limits.set(name, { rate: { count: 100, perMs: 1_000 } });
+    await client.keys.limit(name, { queue: "orders", concurrency: 5, weight: 2 });
+    try {
+      await client.limits.block(name, 100);
+      const options = { queue: "orders", concurrencyKey: name, uses: { llm: 100, [name]: 1 } };
+      const embedOne = async () =>
+        (await client.submit("embed", TEXT, options)).result({ timeoutMs: TIMEOUT_MS });
+      await Promise.all(Array.from({ length: 10 }, embedOne));
+      // The removal has to cancel this one.
+      await client.submit("embed", TEXT, { ...options, delayMs: TIMEOUT_MS });
+    } finally {
+      await Promise.all([client.keys.remove(name), client.limits.delete(name)]);
+    }
   });
 
   void repeat("native queues", 10_000, async (at) => {

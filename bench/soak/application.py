@@ -20,6 +20,7 @@ from taskmesh import App, current_task
 TIMEOUT_SECONDS = 60
 STEADY_WORKER = "celery@steady"
 TEXT = "x" * 1_000
+PHOTOS = 3
 
 # Otherwise every worker in a container prints it.
 warnings.filterwarnings("ignore", ".*superuser privileges")
@@ -42,8 +43,9 @@ def fails_once(self: Any) -> None:
         raise self.retry(countdown=1)
 
 
-@app.task(queue="albums")
+@app.task(queue="albums", uses={"storage": 1})
 def resize(photo: int) -> int:
+    current_task().stream(TEXT)
     return photo
 
 
@@ -77,7 +79,11 @@ def use_celery_queue(at: int) -> None:
 
 
 def run_workflow(_: int) -> None:
-    album.submit(3).result(timeout=TIMEOUT_SECONDS)
+    handle = album.submit(PHOTOS)
+    streamed = {item.task_id for item in handle.stream(descendants=True) if item.type == "chunk"}
+    handle.result(timeout=TIMEOUT_SECONDS)
+    if len(streamed) != PHOTOS:
+        raise RuntimeError(f"{len(streamed)} of {PHOTOS} children of {handle.id} have streamed")
 
 
 def repeat(name: str, interval_seconds: float, run_round: Callable[[int], None]) -> NoReturn:
@@ -97,6 +103,7 @@ def repeat(name: str, interval_seconds: float, run_round: Callable[[int], None])
 if __name__ == "__main__":
     while not celery.control.ping([STEADY_WORKER]):
         pass
+    app.limits.set("storage", concurrency=2)
     for load in (
         ("Celery tasks", 2, run_celery_tasks),
         ("Celery queues", 10, use_celery_queue),
