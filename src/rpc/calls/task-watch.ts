@@ -104,7 +104,8 @@ export async function* watchTasks(
       throw new Error("the node ended the watch");
     } catch (error) {
       const oldestIndex = oldestIndexOf(error);
-      if (oldestIndex !== undefined) {
+      // A watch from now on has missed nothing, so a node that lacks its first events is only behind.
+      if (oldestIndex !== undefined && next !== undefined) {
         hasStarted = true;
         next = { index: oldestIndex, position: 0 };
         yield { kind: "reset", next };
@@ -113,7 +114,8 @@ export async function* watchTasks(
       const failure = isServiceError(error) ? failureOf(error) : undefined;
       const problem = failure?.kind === "refused" ? failure.problem : problemOf(error);
       if (problem !== undefined) rejection = new MeshRejection(problem, error);
-      const isClientError = problem !== undefined && problem.httpStatus < 500;
+      const isClientError =
+        problem !== undefined && problem.httpStatus < 500 && oldestIndex === undefined;
       if (isClientError && !isAborted(signal)) throw new MeshRejection(problem, error);
       peers.avoid(address);
       leaders.invalidate(address);

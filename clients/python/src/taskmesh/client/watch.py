@@ -173,7 +173,10 @@ async def follow(
         except RpcError as failure:
             outcome, error = classify_failure(failure)
             if error.code == "events_gone":
-                raise RefusedError(error.code, str(error)) from failure
+                # A watch from now on has missed nothing, so its node is only behind.
+                if request.HasField("from_index"):
+                    raise RefusedError(error.code, str(error)) from failure
+                error = UnavailableError(error.code, str(error))
             if outcome is CallOutcome.REJECTED and not isinstance(error, UnavailableError):
                 raise error from failure
             # One that resumes has no timeout, and outlasts an outage.
