@@ -580,3 +580,19 @@ def test_branches_that_run_again_do_not_swap_a_repeated_name(app: App, effects: 
         mesh.once(mail)
 
     assert effects == ["a", "b"]
+
+
+def test_inside_a_step_the_last_attempt_is_its_last_try(app: App, effects: list[bool]) -> None:
+    def give_up_last() -> None:
+        effects.append(current_task().is_last_attempt)
+        if not current_task().is_last_attempt:
+            raise OSError("busy")
+
+    @app.task
+    def lookup() -> bool:
+        current_task().step(Step("twice", max_attempts=2), give_up_last)
+        current_task().step(Step("once", max_attempts=1), give_up_last)
+        return current_task().is_last_attempt
+
+    assert FakeContext(max_attempts=3).run(lookup) is False
+    assert effects == [False, True, True]

@@ -132,7 +132,9 @@ export function fakeContext({
   const context: FakeContext & Declarable = {
     ...{ attempt, maxAttempts, fence, progressed, progressData, lines, submitted, steps, sleeps },
     ...durableCalls(() => runs.current),
-    isLastAttempt: attempt >= maxAttempts,
+    get isLastAttempt() {
+      return currentScope()?.step?.isLast ?? attempt >= maxAttempts;
+    },
     isSuspended: false,
     signal: controller.signal,
     progress: (value) => {

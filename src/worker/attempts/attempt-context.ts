@@ -18,25 +18,44 @@ export interface AttemptContextOptions extends RunAttempt {
   readonly nowMs: () => number;
 }
 
-/** Key of a context's signal getter. It is hidden, but reachable through proxies and prototypes. */
-const GET_SIGNAL = Symbol("signal");
+/** Key of the source of a context's accessors. It is hidden, but reachable through proxies and prototypes. */
+const SOURCE = Symbol("source");
 
-interface HasSignalGetter {
-  readonly [GET_SIGNAL]: () => AbortSignal;
+interface Source {
+  readonly stopOrder: RunAttempt["stopOrder"];
+  readonly run: HandlerRun;
+  /** The value outside steps. */
+  isLastAttempt: boolean;
+}
+
+interface HasSource {
+  readonly [SOURCE]: Source;
 }
 
 /** Captured because handlers may replace it. */
 const { defineProperty } = Object;
 
 /**
- * All contexts share one accessor. V8 retains each distinct accessor, and everything it references, until the
+ * All contexts share these accessors. V8 retains each distinct accessor, and everything it references, until the
  * next full garbage collection.
  */
 const SIGNAL_DESCRIPTOR = {
   // Ignores properties that a handler has added to Object.prototype.
   __proto__: null,
-  get(this: HasSignalGetter): AbortSignal {
-    return this[GET_SIGNAL]();
+  get(this: HasSource): AbortSignal {
+    return this[SOURCE].stopOrder.signal;
+  },
+  enumerable: true,
+  configurable: true,
+};
+const LAST_ATTEMPT_DESCRIPTOR = {
+  __proto__: null,
+  get(this: HasSource): boolean {
+    const { run, isLastAttempt } = this[SOURCE];
+    return run.usedWorkflow?.scope.step?.isLast ?? isLastAttempt;
+  },
+  set(this: HasSource, isLastAttempt: boolean): void {
+    this[SOURCE].isLastAttempt = isLastAttempt;
   },
   enumerable: true,
   configurable: true,
@@ -64,11 +83,12 @@ export class AttemptContext {
       Object.assign(this.context, { isSuspended: true }),
     ));
     const calls = durableCalls(() => run.workflow);
-    this.context = withSignal(() => options.stopOrder.signal, {
-      fence: options.assignment.fence,
-      attempt: options.assignment.attempt,
-      maxAttempts: options.assignment.maxAttempts,
-      isLastAttempt: options.assignment.attempt >= options.assignment.maxAttempts,
+    const { fence, attempt, maxAttempts } = options.assignment;
+    const source = { stopOrder: options.stopOrder, run, isLastAttempt: attempt >= maxAttempts };
+    this.context = withAccessors(source, {
+      fence,
+      attempt,
+      maxAttempts,
       isSuspended: false,
       log: {
         debug: (message, fields) => this.#writeLine("debug", message, fields),
@@ -168,11 +188,12 @@ export class AttemptContext {
   }
 }
 
-function withSignal(
-  getSignal: () => AbortSignal,
-  members: Omit<HandlerContext, "signal"> & Declarable,
+function withAccessors(
+  source: Source,
+  members: Omit<HandlerContext, "signal" | "isLastAttempt"> & Declarable,
 ): HandlerContext {
-  const hidden = { __proto__: null, value: getSignal };
-  defineProperty(members, GET_SIGNAL, hidden);
+  const hidden = { __proto__: null, value: source };
+  defineProperty(members, SOURCE, hidden);
+  defineProperty(members, "isLastAttempt", LAST_ATTEMPT_DESCRIPTOR);
   return defineProperty(members, "signal", SIGNAL_DESCRIPTOR) as HandlerContext;
 }

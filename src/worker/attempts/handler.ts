@@ -46,8 +46,8 @@ export interface HandlerContext {
   readonly attempt: number;
   readonly maxAttempts: number;
   /**
-   * Whether a failure now marks the task dead. A `NonRetryableError` does so in any attempt. For middleware, it
-   * becomes true when the handler throws the final error of a step.
+   * Whether a failure now marks the task dead. A `NonRetryableError` does so in any attempt. Inside a step, it
+   * is true in the step's last try. For middleware, it becomes true when the handler throws the final error of a step.
    */
   readonly isLastAttempt: boolean;
   /** For middleware: true once the run has ended in a wait or a snooze. */

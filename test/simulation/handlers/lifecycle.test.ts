@@ -301,3 +301,20 @@ test("a rollback does not wait for the handler's own work after its last step", 
   expect((await task.finish(handler)).status).toBe("rolled-back");
   expect(undo).toHaveBeenCalledExactlyOnceWith("payment", expect.anything());
 });
+
+test("inside a step, isLastAttempt is true in the last try", async () => {
+  const seen: boolean[] = [];
+
+  const outcome = await new SimulatedTask().finish(async (_, ctx) => {
+    const giveUpLast = (): void => {
+      seen.push(ctx.isLastAttempt);
+      if (!ctx.isLastAttempt) throw new Error("busy");
+    };
+    await ctx.step("twice", giveUpLast, { maxAttempts: 2, backoff: { delayMs: DAY_MS } });
+    await ctx.step("once", giveUpLast, ONCE);
+    return ctx.isLastAttempt;
+  });
+
+  expect(outcome).toEqual({ status: "completed", result: false });
+  expect(seen).toEqual([false, true, true]);
+});

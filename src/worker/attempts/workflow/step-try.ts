@@ -47,6 +47,8 @@ export class StepTry {
     prefix: string,
     timeoutMs: number | undefined,
     readonly keyOf: () => string,
+    /** Its error would be the step's final one. */
+    readonly isLast: boolean,
   ) {
     this.scope = new Scope(step.run, step.scope, prefix, this);
     this.isTimed = timeoutMs !== undefined || step.scope.step?.isTimed === true;

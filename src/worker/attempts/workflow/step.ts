@@ -100,7 +100,14 @@ abstract class Retried extends Effect {
     if (!run.ledger.isDurable) await run.ledger.durable;
     if (run.ledger.isBroken || run.host.store.signal.aborted) return false;
     const { signal } = run.host.store;
-    const stepTry = new StepTry(this, `${this.#keyName}/`, policy.timeoutMs, () => this.#keyOf());
+    const isLast = (this.#failedTries ?? 0) + 1 >= policy.maxAttempts;
+    const stepTry = new StepTry(
+      this,
+      `${this.#keyName}/`,
+      policy.timeoutMs,
+      () => this.#keyOf(),
+      isLast,
+    );
     const startedAtMs = monotonicMs();
     const durationMs = (): number => Math.round(monotonicMs() - startedAtMs);
     this.#try = stepTry;
@@ -140,7 +147,7 @@ abstract class Retried extends Effect {
     const fields = { durationMs, isDefinite, isUncertain, key: this.#keyOf() };
     const failedTries = (this.#failedTries = (this.#failedTries ?? 0) + 1);
     // Retrying after the final error of a nested step would multiply its attempts.
-    if (isFinal || nested.length > 0 || failedTries >= this.policy.maxAttempts) {
+    if (isFinal || nested.length > 0 || stepTry.isLast) {
       this.finish(FactType.FAILED, serializeError(error), fields, { error });
       return false;
     }

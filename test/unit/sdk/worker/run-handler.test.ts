@@ -31,6 +31,16 @@ describe("runHandler", () => {
     });
   });
 
+  test("reports the last try of a step as the last attempt", async () => {
+    const giveUpLast: Handler = (_, context) =>
+      context.step("a", () => {
+        if (!context.isLastAttempt) throw new Error("busy");
+        return "gave up";
+      });
+
+    expect(await runHandler(giveUpLast, null, fakeContext({ maxAttempts: 3 }))).toBe("gave up");
+  });
+
   test("passes data and result through JSON, and rejects a result that is not JSON", async () => {
     const echo: Handler = (task) => task.data;
 

@@ -107,7 +107,13 @@ class CurrentTask:
 
     @property
     def is_last_attempt(self) -> bool:
-        """Whether any failure now makes the task dead. A NonRetryableError always does."""
+        """Whether any failure now makes the task dead. A NonRetryableError always does.
+
+        Inside a step, it is true in the step's last try.
+        """
+        scope = current_scope.get()
+        if self._engine and scope and scope.is_nested and scope.run is self._engine.run:
+            return scope.is_last_try
         attempt = 1 if self._resets_attempts else self.attempt
         return attempt >= self.max_attempts and not self._failed_batch_size
 

@@ -29,6 +29,8 @@ class Scope:
     ) -> None:
         self.run, self.prefix, self.parent, self.key = run, prefix, parent, key
         self.is_nested = key is not None
+        #: For a try: whether its error would be the step's final one.
+        self.is_last_try = False
         #: The thread or asyncio task that runs its function.
         self.owner: object = None
         #: Whether a call has followed something other than an outcome, such as I/O.

@@ -200,6 +200,7 @@ class StepCall(Call):
         prefix = f"{shortened(self.record.key_name)}/"
         scope = self._try_scope = Scope(self.run, prefix, self.scope, self.key)
         scope.is_aborted = self.is_aborted
+        scope.is_last_try = self.replay.policy.is_last(self.step, self.record.failed_tries + 1)
         self.run.check(scope)
         is_undeclared = self.reversal == pb.REVERSAL_UNSPECIFIED and self.replay.has_undos
         is_declared = self.reversal in (pb.REVERSAL_UNDO, pb.REVERSAL_FINAL)

@@ -84,11 +84,14 @@ class Policy:
     defaults: Step
     retry_on: tuple[type[BaseException], ...] | None
 
+    def is_last(self, step: Step, tries: int) -> bool:
+        limit = step.max_attempts or self.defaults.max_attempts or self.task.max_attempts
+        return tries >= min(limit, MAX_ATTEMPTS)
+
     def delay_ms(self, step: Step, tries: int, error: Exception) -> int | None:
         """Returns None if the error is final."""
-        limit = step.max_attempts or self.defaults.max_attempts or self.task.max_attempts
         is_excluded = step.max_attempts is None and not is_retryable(error, self.retry_on)
-        if is_excluded or is_definite(error) or tries >= min(limit, MAX_ATTEMPTS):
+        if is_excluded or is_definite(error) or self.is_last(step, tries):
             return None
         if delays := [one.seconds for one in leaves_of(error) if isinstance(one, RetryAfterError)]:
             return round(min(1000 * max(0, *delays), MAX_WAIT_MS))
