@@ -27,6 +27,7 @@ import {
   type Job,
   JOB_STATES,
   jobJsonOf,
+  parentOf,
   priorityOf,
   VISIBLE_STATES,
 } from "./job-format.js";
@@ -121,6 +122,19 @@ export async function moveAllToWait(
   }
 }
 
+/** The jobs of this queue that wait for the given ones, directly or through each other. */
+async function ancestorsOf(queue: MeshQueue, jobs: readonly Job[]): Promise<Job[]> {
+  const ancestors = new Map<string, Promise<Job | undefined>>();
+  const visit = async (job: Job | undefined): Promise<void> => {
+    const parent = job?.blocks === true ? parentOf(job) : undefined;
+    if (parent?.queueKey !== queue.qualifiedName || ancestors.has(parent.id)) return;
+    ancestors.set(parent.id, queue.findJob(parent.id));
+    await visit(await ancestors.get(parent.id));
+  };
+  await Promise.all(jobs.map(visit));
+  return (await Promise.all(ancestors.values())).filter((job) => job !== undefined);
+}
+
 /**
  * Deletes the jobs that are still in the state in which they were read, and returns their IDs. As in BullMQ, this
  * emits no events, and also deletes a parent in the same queue that loses its last child.
@@ -136,6 +150,11 @@ async function deleteJobs(queue: MeshQueue, jobs: readonly Job[]): Promise<strin
       deleteTask(ref, true),
     );
   });
+  for (const ancestor of await ancestorsOf(queue, jobs)) {
+    const releases = releaseClaim(queue, ancestor);
+    const isDeleted = not(exists(queue.taskRef(ancestor.task.id)));
+    if (releases.length > 0) changes.push(when([isDeleted], ...releases));
+  }
   return (await queue.transact(changes)).reports.map(({ tag }) => jobs[tag]?.id ?? "");
 }
 

@@ -194,6 +194,30 @@ describe.for([REDIS, THREE_NODES])("on $name", { timeout: 180_000 }, ({ start })
     expect(await queue.getDeduplicationJobId("7")).toBeNull();
   });
 
+  test.for(["drain", "clean"] as const)(
+    "%s frees the deduplication ID of a parent that it removes with its last child",
+    async (call) => {
+      const [queue, worker] = [app.queue(), app.worker(null)];
+      const throttled = (id: string) => ({ deduplication: { id, ttl: HOUR_MS } });
+      const ids = ["direct", "nested", "kept"];
+      for (const id of ids) await queue.add(id, {}, { jobId: id, ...throttled(id) });
+      const parents = [];
+      for (const id of ids) parents.push(await worker.getNextJob(id));
+      const under = (id: string) => ({ parent: { id, queue: queue.qualifiedName } });
+      const leaf = { name: "leaf", queueName: queue.name };
+      await queue.add("child", {}, under("direct"));
+      await app.flows().add({ ...leaf, opts: under("nested"), children: [leaf] });
+      await queue.add("child", {}, under("kept"));
+      await queue.add("child", {}, { ...under("kept"), delay: HOUR_MS });
+      for (const parent of parents) await parent.moveToWaitingChildren(parent.name);
+
+      await (call === "drain" ? queue.drain() : queue.clean(-HOUR_MS, 0, "wait"));
+
+      for (const id of ids) await queue.add(id, {}, throttled(id));
+      expect(namesOf(await queue.getWaiting())).toEqual(["direct", "nested"]);
+    },
+  );
+
   test("a job's number works as its ID", async () => {
     const queue = app.queue();
     const id = 1 as unknown as string;
