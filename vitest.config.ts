@@ -48,6 +48,7 @@ const ALONE: Record<string, string[]> = {
   "test/e2e/process/overload.test.ts": [],
   // Three whole machines need both cores at times, and would starve the mesh of another file.
   "test/e2e/deploy/servers/growth.test.ts": [],
+  "test/e2e/compatibility/application-upgrade.test.ts": [],
   "test/e2e/deploy/servers/servers.test.ts": ["test/simulation/**/*.test.ts"],
   "test/e2e/deploy/production/machines.test.ts": ["test/e2e/lab/check.test.ts"],
   "test/e2e/deploy/production/pods.test.ts": [

@@ -18,9 +18,8 @@ import { descendantsOf } from "../../test/support/process-tree.js";
 import { waitFor } from "../../test/support/wait-for.js";
 import type { Part } from "../measuring/cpu-time.js";
 
-/** By ID. The addresses are unusual, because `init` uses the default ports. */
-const HOSTS = { n1: "127.0.7.2", n2: "127.0.7.3", n3: "127.0.7.4" };
-const IDS = Object.keys(HOSTS);
+export const IDS = ["n1", "n2", "n3"];
+const CLI = "src/bootstrap/taskmesh.mjs";
 /** Only a guard against hangs. */
 const TIMEOUT_MS = 600_000;
 
@@ -32,17 +31,22 @@ interface LogLine {
 
 export class Machines {
   readonly #folder: string;
-  readonly #cli: string;
+  readonly #hosts: string[];
+  #cli: string;
   #servers: ChildProcess[] = [];
 
-  /** @param checkout a built checkout, whose servers are measured */
-  constructor(folder: string, checkout: string) {
+  /**
+   * @param checkout a built checkout, whose servers run
+   * @param subnet an unusual one, because `init` uses the default ports
+   */
+  constructor(folder: string, checkout: string, subnet = "127.0.7") {
     this.#folder = folder;
-    this.#cli = path.join(checkout, "src/bootstrap/taskmesh.mjs");
+    this.#hosts = IDS.map((_, at) => `${subnet}.${at + 2}`);
+    this.#cli = path.join(checkout, CLI);
   }
 
   async init(): Promise<void> {
-    const args = [this.#cli, "init", ...Object.values(HOSTS), "--out", this.#folder];
+    const args = [this.#cli, "init", ...this.#hosts, "--out", this.#folder];
     await promisify(execFile)(process.execPath, args, { env: plainEnvironment() });
   }
 
@@ -50,7 +54,7 @@ export class Machines {
   get connection(): { nodes: string[]; tls: string; token: string } {
     const folder = path.join(this.#folder, "application");
     return {
-      nodes: Object.values(HOSTS).map((host) => `${host}:50051`),
+      nodes: this.#hosts.map((host) => `${host}:50051`),
       tls: path.join(folder, "certs"),
       token: readFileSync(path.join(folder, "application.token"), "utf8").trim(),
     };
@@ -65,28 +69,26 @@ export class Machines {
 
   /** Starts all machines with empty log files. */
   start(env: NodeJS.ProcessEnv = {}): void {
-    this.#servers = IDS.map((id) => {
-      const log = openSync(this.#logOf(id), "w");
-      const server = spawn(
-        process.execPath,
-        [this.#cli, "server", "--config", this.#configOf(id)],
-        {
-          env: plainEnvironment(env),
-          stdio: ["ignore", log, log],
-          detached: true,
-        },
-      );
-      closeSync(log);
-      return server;
-    });
+    this.#servers = IDS.map((id) => this.#startServer(id, env));
+  }
+
+  /** Restarts one machine cleanly, from another built checkout. Later commands also use that checkout. */
+  async upgrade(id: string, checkout: string): Promise<void> {
+    const at = IDS.indexOf(id);
+    await stopServers(this.#servers.slice(at, at + 1));
+    this.#cli = path.join(checkout, CLI);
+    this.#servers[at] = this.#startServer(id);
+  }
+
+  /** Runs a command with a machine's configuration, and throws if it fails. */
+  async runOn(id: string, ...command: string[]): Promise<void> {
+    const args = [this.#cli, ...command, "--config", this.#configOf(id)];
+    await promisify(execFile)(process.execPath, args, { env: plainEnvironment() });
   }
 
   /** Stops all machines cleanly, at the same time. */
   async stop(): Promise<void> {
-    const running = this.#servers.filter((one) => (one.exitCode ?? one.signalCode) === null);
-    this.#servers = [];
-    for (const server of running) server.kill("SIGTERM");
-    await Promise.all(running.map((server) => once(server, "exit")));
+    await stopServers(this.#servers.splice(0));
   }
 
   /** The processes of each machine, starting with its server. */
@@ -157,7 +159,7 @@ export class Machines {
     if (pids.length === 0) throw new Error("the mesh has no leader");
     const primary = await this.withRedis((redis) => Promise.resolve(redis.stream.remoteAddress));
     return {
-      name: `${IDS[at]} (Redis ${primary === Object.values(HOSTS)[at] ? "primary" : "replica"})`,
+      name: `${IDS[at]} (Redis ${primary === this.#hosts[at] ? "primary" : "replica"})`,
       pids,
     };
   }
@@ -193,6 +195,17 @@ export class Machines {
     );
   }
 
+  #startServer(id: string, env: NodeJS.ProcessEnv = {}): ChildProcess {
+    const log = openSync(this.#logOf(id), "w");
+    const server = spawn(process.execPath, [this.#cli, "server", "--config", this.#configOf(id)], {
+      env: plainEnvironment(env),
+      stdio: ["ignore", log, log],
+      detached: true,
+    });
+    closeSync(log);
+    return server;
+  }
+
   #part(name: string, pattern: RegExp): Part {
     const all = this.#servers.flatMap(({ pid }) => (pid === undefined ? [] : descendantsOf(pid)));
     return {
@@ -212,4 +225,10 @@ export class Machines {
   #logOf(id: string): string {
     return path.join(this.#folder, `${id}.log`);
   }
+}
+
+async function stopServers(servers: readonly ChildProcess[]): Promise<void> {
+  const running = servers.filter((one) => (one.exitCode ?? one.signalCode) === null);
+  for (const server of running) server.kill("SIGTERM");
+  await Promise.all(running.map((server) => once(server, "exit")));
 }
