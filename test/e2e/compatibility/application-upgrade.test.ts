@@ -58,22 +58,21 @@ test.skipIf(!hasHistory)(
     const deploy = (sdks: Sdks, rewrites?: Rewrite[]): Deployment => {
       const deployment = new Deployment(folder, connectionString, sdks, rewrites);
       onTestFinished(() => deployment.kill());
-      deployment.startWorkers();
       return deployment;
     };
     const expectProgress = (deployment: Deployment) =>
       Promise.race([expectNewWork(folder), deployment.failure()]);
 
+    writeFileSync(path.join(folder, "journal"), "");
     writeFileSync(path.join(folder, "outage"), "");
     const old = deploy(released);
-    await old.run("open");
+    old.start("open", "serve");
+    await expectProgress(old);
     const ids = await idsBySubject(client);
     const expectWaitingStates = () =>
       expect.poll(() => statesOf(client, ids), WAIT).toEqual(WAITING_STATES);
     await expectWaitingStates();
     const dueTimes = await distantDueTimes(client);
-    old.startLoad();
-    await expectProgress(old);
 
     await machines.runOn("n1", "backup", path.join(folder, "backup.tgz"));
     for (const id of IDS) {
@@ -84,16 +83,15 @@ test.skipIf(!hasHistory)(
     await machines.runOn("n1", "upgrade-check");
 
     const unchanged = deploy(current);
-    unchanged.startLoad();
-    await old.stopLoad();
+    unchanged.start("serve", "close");
+    await old.stopProducers();
     await old.stopWorkers();
     await expectProgress(unchanged);
     await expectWaitingStates();
     expect(await distantDueTimes(client)).toEqual(dueTimes);
 
-    await unchanged.stopLoad();
     rmSync(path.join(folder, "outage"));
-    await unchanged.run("close");
+    await unchanged.stopProducers();
     for (const id of Object.keys(dueTimes)) await client.edit(id, { delayMs: 0 });
     const idsOf = (name: string) => LANGUAGES.map((language) => ids[`${language} ${name}`] ?? "");
     for (const id of idsOf("dead")) await client.retry(id);
@@ -106,14 +104,15 @@ test.skipIf(!hasHistory)(
         .poll(async () => (await client.get(id)).error?.message, WAIT)
         .toMatch(/"receipt".*declare its undo, "none"/);
     }
+    await expect
+      .poll(() => Object.keys(unexpectedEffects(folder)).sort(), WAIT)
+      .toEqual(["js rejected", "js withdrawn", "py rejected", "py withdrawn"]);
 
     const rewritten = deploy(current, REWRITES);
-    rewritten.startLoad();
+    rewritten.startNativeWorkers();
     await unchanged.stopWorkers();
     for (const id of idsOf("rejected")) await client.retry(id);
     for (const id of idsOf("withdrawn")) await client.cancel(id);
-    await expectProgress(rewritten);
-    await rewritten.stopLoad();
     await expect.poll(() => unexpectedEffects(folder), WAIT).toEqual({});
     await expect
       .poll(async () => (await tasksOf(client, { status: "dead" })).map(subjectOf).sort(), WAIT)

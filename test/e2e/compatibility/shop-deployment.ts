@@ -24,7 +24,6 @@ interface Started {
   readonly end: Promise<ProcessResult>;
 }
 
-/** Each takes the name of a function as its argument. */
 const PRODUCERS = ["web.mjs", "web.py", "jobs.mjs", "messages.py"];
 const CELERY_WORKER = "-m celery -A messages worker --pool threads --concurrency 2";
 const PYTHON_WORKER = "-m taskmesh worker -A tasks --stop-grace 1";
@@ -58,27 +57,25 @@ export class Deployment {
     }
   }
 
-  startWorkers(): void {
+  startNativeWorkers(): void {
     this.#workers.push(
       this.#startScript("worker.mjs"),
-      this.#startScript("jobs.mjs", "work"),
       this.#start(this.#sdks.python, PYTHON_WORKER.split(" ")),
-      this.#start(this.#sdks.python, CELERY_WORKER.split(" ")),
     );
   }
 
-  /** Puts the schedules, and submits tasks until `stopLoad`. */
-  startLoad(): void {
-    this.#producers.push(...PRODUCERS.map((file) => this.#startScript(file, "serve")));
+  /** Starts every program. A producer's "serve" puts its schedules, and submits tasks until it is stopped. */
+  start(...actions: ("open" | "serve" | "close")[]): void {
+    this.startNativeWorkers();
+    this.#workers.push(
+      this.#startScript("jobs.mjs", "work"),
+      this.#start(this.#sdks.python, CELERY_WORKER.split(" ")),
+    );
+    this.#producers.push(...PRODUCERS.map((file) => this.#startScript(file, ...actions)));
   }
 
-  async run(action: "open" | "close"): Promise<void> {
-    this.#producers.push(...PRODUCERS.map((file) => this.#startScript(file, action)));
-    await expectSuccess(this.#producers);
-  }
-
-  /** A failed call ends a producer with an error. */
-  async stopLoad(): Promise<void> {
+  /** Waits for their remaining actions. A failed call ends a producer with an error. */
+  async stopProducers(): Promise<void> {
     for (const { child } of this.#producers) child.kill("SIGTERM");
     await expectSuccess(this.#producers);
   }

@@ -1,4 +1,4 @@
-// The shop's BullMQ jobs. The argument names the function to run.
+// The shop's BullMQ jobs. The arguments name the functions to run.
 import { once } from "node:events";
 import { FlowProducer, Queue, setDefaultBackendFactory, Worker } from "bullmq";
 import { taskmeshBackend } from "taskmesh/bullmq";
@@ -79,5 +79,5 @@ async function close() {
   for (const job of await mail.getDelayed()) if (!job.repeatJobKey) await job.promote();
 }
 
-await { work, open, serve, close }[process.argv[2]]();
+for (const name of process.argv.slice(2)) await { work, open, serve, close }[name]();
 await Promise.all([mail.close(), reports.close()]);

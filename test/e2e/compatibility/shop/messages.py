@@ -1,4 +1,4 @@
-"""The shop's Celery tasks. As a script, it runs the function that its argument names."""
+"""The shop's Celery tasks. As a script, it runs the functions that its arguments name."""
 
 import sys
 from datetime import UTC, datetime, timedelta
@@ -53,4 +53,5 @@ def close_shop():
 
 
 if __name__ == "__main__":
-    {"open": open_shop, "serve": serve, "close": close_shop}[sys.argv[1]]()
+    for action in sys.argv[1:]:
+        {"open": open_shop, "serve": serve, "close": close_shop}[action]()

@@ -34,5 +34,6 @@ def fail_in_outage() -> None:
 def repeat_until_stopped(request: Callable[[str], object]) -> None:
     stopped = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stopped.set())
-    while not stopped.wait(1):
+    while not stopped.is_set():
         request(f"load {uuid4()}")
+        stopped.wait(1)

@@ -1,4 +1,4 @@
-// Submits the tasks of tasks.mjs. The argument names the function to run.
+// Submits the tasks of tasks.mjs. The arguments name the functions to run.
 import { connect } from "taskmesh/client";
 import { record, repeatUntilStopped } from "./services.mjs";
 import { tasks } from "./tasks.mjs";
@@ -62,5 +62,5 @@ async function close() {
   await client.queues.resume("js-paused");
 }
 
-await { open, serve, close }[process.argv[2]]();
+for (const name of process.argv.slice(2)) await { open, serve, close }[name]();
 await client.close();

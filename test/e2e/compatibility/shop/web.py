@@ -1,4 +1,4 @@
-"""Submits the tasks of tasks.py, as web.mjs does. The argument names the function to run."""
+"""Submits the tasks of tasks.py, as web.mjs does. The arguments name the functions to run."""
 
 import sys
 from datetime import UTC, datetime
@@ -67,4 +67,5 @@ def close_shop():
     app.queues.resume("py-paused")
 
 
-{"open": open_shop, "serve": serve, "close": close_shop}[sys.argv[1]]()
+for action in sys.argv[1:]:
+    {"open": open_shop, "serve": serve, "close": close_shop}[action]()
