@@ -1,6 +1,8 @@
-"""Where a consumer connects, and how it batches early acknowledgements and reports."""
+"""Where a consumer connects, what it leaves behind, and how it batches early acknowledgements and reports."""
 
+import gc
 import os
+import weakref
 from contextlib import closing
 from queue import SimpleQueue
 
@@ -63,3 +65,20 @@ def test_a_consumer_attaches_to_the_leader_that_its_client_has_reached(monkeypat
         consumer.Consumer(app, ["default"], print, print)
 
         eventually("the leader receives the hello", lambda: leader.hello)
+
+
+def test_a_stopped_consumer_is_freed_before_its_lease_ends(monkeypatch):
+    monkeypatch.setattr("sys.setswitchinterval", lambda _: None)
+    inbox = SimpleQueue()
+    with scripted_node(monkeypatch) as node, closing(App()) as app:
+        stopped = consumer.Consumer(app, ["default"], inbox.put, inbox.put)
+        node.round_trips()
+        session = weakref.ref(stopped._worker._session)
+        stopped.stop()
+        del stopped
+
+        def is_freed():
+            gc.collect()
+            return session() is None
+
+        eventually("the session is freed", is_freed)

@@ -105,7 +105,9 @@ class Session:
         self._registration.session = secrets.token_hex(8)
         return asyncio.create_task(self.stream.run())
 
-    def stop_presence(self) -> None:
+    def stop(self) -> None:
+        if self._expiry is not None:
+            self._expiry.cancel()
         if self._presence is not None:
             self._presence.stop()
 

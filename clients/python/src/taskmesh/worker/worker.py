@@ -256,7 +256,7 @@ class Worker:
             self._assignments.abandon(*self._assignments.attempts.values())
             if self._pool is not None:
                 await self._pool.close()
-            self._session.stop_presence()
+            self._session.stop()
 
     async def _break_deadlocks(self) -> None:
         deadlocks = Deadlocks(
