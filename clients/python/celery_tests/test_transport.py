@@ -292,13 +292,27 @@ def test_a_second_application_is_rejected_until_it_has_a_key_prefix(site, capfd)
             send(*other)
     assert send("shop", global_keyprefix="shop-") == "shop-owned"
     assert send("renamed", global_keyprefix="") == "owned"
-    with pytest.raises(RefusedError, match="global_keyprefix"), site.app.connection() as broker:
-        broker.default_channel.queue_purge("owned")
+    with site.app.connection() as broker:
+        for remove in broker.default_channel.queue_purge, broker.default_channel.queue_delete:
+            with pytest.raises(RefusedError, match="global_keyprefix"):
+                remove("owned")
     assert site.worker("-Qowned", "-Psolo", "--without-mingle").wait(WAIT_SECONDS) != 0
     assert "whose name is billing, not shop" in capfd.readouterr().err
     assert mesh.cancel_many(queue="owned", status=["pending"]) == 4
     with pytest.raises(RefusedError, match="global_keyprefix"):
         kombu.Connection(f"taskmesh://{mesh.nodes[0]}/1").connect()
+
+
+def test_a_deleted_queue_has_no_owner(site):
+    def owner():
+        return list(mesh.store.scan("export", "").values())
+
+    for _ in range(2):
+        site.send("add", 1, 2, queue="export")
+        assert "shop" in owner()
+        with site.app.connection() as broker:
+            broker.default_channel.queue_delete("export")
+        assert owner() == []
 
 
 def test_remote_control_and_an_empty_key_prefix_have_an_owner(capfd):

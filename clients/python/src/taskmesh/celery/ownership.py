@@ -18,6 +18,7 @@ from celery.app.control import Control
 from ..client.base import Client
 from ..client.store import Store
 from ..errors import UnavailableError, invalid
+from ..gen.transaction_pb2 import Transaction
 from .broker import Broker
 from .names import mesh_name
 
@@ -29,6 +30,7 @@ LOOPBACK = (None, "127.0.0.1", "::1")
 WORKER_DIRECT_SUFFIX = ".dq2"
 MAX_CACHED_CLAIMS = 10_000
 NAME, RESULT_BACKEND = "name", "result backend"
+QUEUE_KEYS = KEY_PREFIX + NAME, KEY_PREFIX + RESULT_BACKEND
 
 #: Pairs of a property and its value, for those properties that a process knows.
 Identity = tuple[tuple[str, str], ...]
@@ -109,8 +111,17 @@ def claim(broker: Broker, store: Store, queue: str | None, app: Any, app_name: s
         _claims.add(key)
 
 
+def release(broker: Broker, store: Store, queue: str) -> None:
+    """A deleted queue belongs to no application, and leaves no record."""
+    if broker.key_prefix:
+        return
+    deletions = [Store.set_change(key, None) for key in QUEUE_KEYS]
+    store.transact(Transaction(queue=mesh_name(queue), changes=deletions))
+    _claims.clear()
+
+
 def is_claimed(store: Store, queue: str) -> bool:
-    return any(store.get_many(queue, [KEY_PREFIX + NAME, KEY_PREFIX + RESULT_BACKEND]))
+    return any(store.get_many(queue, QUEUE_KEYS))
 
 
 def _record(store: Store, queue: str, scope: str, identity: Identity, is_checked: bool) -> None:

@@ -109,7 +109,12 @@ class RoutingChannel(virtual.Channel):
     ) -> None:
         if if_empty and self._size(queue):
             return
+        is_stored = queue not in self.broker.exchanges.local
+        if is_stored:
+            self._require_owner(queue)
         self._purge(queue)
+        if is_stored:
+            ownership.release(self.broker, self.store, queue)
         self._local_queues.discard(queue)
         self.broker.exchanges.forget(queue)
         for exchange, (key, _, bound) in list(self.broker.bindings):
@@ -134,9 +139,12 @@ class RoutingChannel(virtual.Channel):
         """On Redis, workers hold the tasks with an ETA, so those survive while a worker runs."""
         if queue in self.broker.exchanges.local:
             return self._purge(queue)
+        self._require_owner(queue)
+        return self._purge(queue, backlog.has_worker(self.broker.app, self.broker.name_of(queue)))
+
+    def _require_owner(self, queue: str) -> None:
         if app := _tls.current_app:
             ownership.claim(self.broker, self.store, queue, app, app.main)
-        return self._purge(queue, backlog.has_worker(self.broker.app, self.broker.name_of(queue)))
 
     def _purge(self, queue: str, keeps_delayed: bool = False) -> int:
         if local := self.broker.exchanges.local.get(queue):
