@@ -116,7 +116,11 @@ export class RabbitMq implements Cluster {
   async recover({ name }: Leader): Promise<void> {
     // A suspended node never sees itself in a minority, so it can stay partitioned until it restarts.
     await this.#control(name, "eval", "rabbit:stop(), rabbit:start().");
-    await waitFor("every queue has three members again", () => this.verifyQueues());
+    await waitFor("every queue has three members again", async () => {
+      // It can also be left stopped. This does nothing if it is running.
+      await this.#control(name, "start_app");
+      return this.verifyQueues();
+    });
   }
 
   async stop(): Promise<void> {
