@@ -8,7 +8,8 @@ import { connect } from "taskmesh/client";
 import { createWorker, NonRetryableError, workflow } from "taskmesh/worker";
 
 const OPTIONS = { connection: {} };
-const TIMEOUT_MS = 60_000;
+/** Longer than the lease of a job whose worker was killed. */
+const TIMEOUT_MS = 120_000;
 const TEXT = "x".repeat(1_000);
 const CHUNKS = 20;
 

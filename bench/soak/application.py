@@ -17,7 +17,7 @@ import taskmesh.celery  # noqa: F401
 from celery import Celery, chord
 from taskmesh import App, current_task
 
-TIMEOUT_SECONDS = 60
+TIMEOUT_SECONDS = 120
 STEADY_WORKER = "celery@steady"
 TEXT = "x" * 1_000
 PHOTOS = 3

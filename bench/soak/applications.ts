@@ -10,7 +10,7 @@ const folder = new URL(".", import.meta.url);
 const WORKER_LIFE_MS = 20_000;
 const SHUTDOWN_MS = 5_000;
 /** Longer than the timeout of a round. */
-const STALL_MS = 90_000;
+const STALL_MS = 150_000;
 
 export class Applications {
   readonly #python: string;
