@@ -57,7 +57,8 @@ export class TestTokens {
   }
 
   remove(): void {
-    rmSync(this.#folder, { recursive: true, force: true });
+    // A node's write to the folder may still be in flight.
+    rmSync(this.#folder, { recursive: true, force: true, maxRetries: 3 });
   }
 }
 
