@@ -247,8 +247,11 @@ export class FamilyReader extends Keyspace {
     const overflowIndex = lengths.findIndex((length) => (bytes += length) > maxBytes);
     const rowsThatFit =
       overflowIndex < 0 ? rows : rows.slice(0, Math.max(1, Math.floor(overflowIndex / width)));
-    await this.pacer.awaitTurn(Math.max(...lengths.slice(0, rowsThatFit.length * width)));
-    return chunksOf(await readValues(this, rowsThatFit.flat()), width);
+    const largest = Math.max(...lengths.slice(0, rowsThatFit.length * width));
+    return chunksOf(
+      await this.pacer.run(largest, () => readValues(this, rowsThatFit.flat())),
+      width,
+    );
   }
 
   #resultOf(id: string, [stored, separateResult]: readonly (Buffer | null)[]): RelatedResult {

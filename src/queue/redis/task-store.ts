@@ -219,39 +219,41 @@ export class TaskStore extends Keyspace {
     const resultIds = stored
       .filter(({ state }) => state.result.kind === "elsewhere")
       .map(({ id }) => id);
-    if (isPaced) {
-      const separate = stored.flatMap(({ definition }) => (definition.data ? [] : definition));
-      // A job's view repeats its data.
-      const repeated = detail === "whole" ? separate.filter(frameworkOf) : [];
-      await this.#awaitTurn([
-        ...[...separate, ...repeated].map(({ id }) => this.keys.data(id)),
-        ...resultIds.map((id) => this.keys.result(id)),
+    const read = async (): Promise<Task[]> => {
+      const [, progressById, results] = await Promise.all([
+        this.#loadData(
+          stored.map(({ definition }) => definition),
+          omitted,
+        ),
+        progress,
+        this.#texts("result", resultIds, omitted),
       ]);
-    }
-    const [, progressById, results] = await Promise.all([
-      this.#loadData(
-        stored.map(({ definition }) => definition),
-        omitted,
-      ),
-      progress,
-      this.#texts("result", resultIds, omitted),
+      const views = stored.flatMap(({ id, state, definition }) => {
+        // A value is missing if the task was deleted or Redis was flushed since its state was read.
+        if (definition.data === "" || results.get(id) === "") return [];
+        const result = state.result.kind === "inline" ? state.result.text : results.get(id);
+        const view = taskView(state, definition, result || undefined);
+        return { ...view, ...progressOf(progressById.get(id), state) };
+      });
+      return this.#present(views, detail, omitted);
+    };
+    if (!isPaced) return read();
+    const separate = stored.flatMap(({ definition }) => (definition.data ? [] : definition));
+    // A job's view repeats its data.
+    const repeated = detail === "whole" ? separate.filter(frameworkOf) : [];
+    const bytes = await this.#bytesOf([
+      ...[...separate, ...repeated].map(({ id }) => this.keys.data(id)),
+      ...resultIds.map((id) => this.keys.result(id)),
     ]);
-    const views = stored.flatMap(({ id, state, definition }) => {
-      // A value is missing if the task was deleted or Redis was flushed since its state was read.
-      if (definition.data === "" || results.get(id) === "") return [];
-      const result = state.result.kind === "inline" ? state.result.text : results.get(id);
-      const view = taskView(state, definition, result || undefined);
-      return { ...view, ...progressOf(progressById.get(id), state) };
-    });
-    return this.#present(views, detail, omitted);
+    return this.pacer.run(bytes, read);
   }
 
-  async #awaitTurn(keys: readonly string[]): Promise<void> {
-    if (keys.length === 0) return;
+  async #bytesOf(keys: readonly string[]): Promise<number> {
+    if (keys.length === 0) return 0;
     const lengths = await runPipeline(this.redis, (pipeline) => {
       for (const key of keys) pipeline.strlen(key);
     });
-    await this.pacer.awaitTurn(lengths.reduce<number>((sum, length) => sum + Number(length), 0));
+    return lengths.reduce<number>((sum, length) => sum + Number(length), 0);
   }
 
   async #loadData(definitions: readonly TaskDefinition[], omitted = NO_KEYS): Promise<void> {

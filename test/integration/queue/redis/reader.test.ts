@@ -222,13 +222,14 @@ describe("lookups by id", () => {
     await log.append(assign(["a"]));
     await log.append(finish(completed("a", 2, `"${"y".repeat(9_000)}"`)));
     const rule = { status: TaskStatus.COMPLETED, endedBeforeMs: 0, maxCount: 0 };
-    const awaitTurn = vi.spyOn(log.reader.pacer, "awaitTurn");
-    awaitTurn.mockImplementationOnce(async () => {
+    const run = vi.spyOn(log.reader.pacer, "run");
+    run.mockImplementationOnce(async (_bytes, read) => {
       await log.append(expire(1, rule));
+      return read();
     });
 
     expect(await log.reader.getTask("a", true)).toBeUndefined();
-    expect(awaitTurn).toHaveBeenCalledWith(9_002);
+    expect(run).toHaveBeenCalledWith(9_002, expect.any(Function));
   });
 
   it("isolate meshes that share one Redis", async () => {
