@@ -150,10 +150,15 @@ export class MeshCaller {
     });
   }
 
-  /** Uses the operation's stream while calls are frequent, if it has one. */
+  /**
+   * The stub for one call. Its first attempt uses the operation's stream while calls are frequent, if it has one. A
+   * retry is unary, because on a stream even a rejection waits behind the large responses of other calls.
+   */
   cheapestStub<Name extends UnaryName>(name: Name): PeerStub<RequestOf<Name>, ResponseOf<Name>> {
+    let attemptCount = 0;
     return (peer) => {
-      const frequent = peer.frequent.get(name);
+      const frequent = attemptCount === 0 ? peer.frequent.get(name) : undefined;
+      attemptCount += 1;
       if (frequent === undefined) return stubOf(name)(peer);
       frequent.stream.slackMs = this.#leaders.slackMs;
       return frequent.call as UnaryStub<RequestOf<Name>, ResponseOf<Name>>;

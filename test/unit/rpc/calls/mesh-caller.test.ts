@@ -1,9 +1,11 @@
 import { connectivityState, Metadata, status } from "@grpc/grpc-js";
 import { afterEach, expect, test, vi } from "vitest";
+import { LARGE_READ_FIELD, QueueError } from "../../../../src/contract/errors.js";
 import { LeaderTracker } from "../../../../src/rpc/calls/leader-tracker.js";
 import { MeshCaller } from "../../../../src/rpc/calls/mesh-caller.js";
 import { Peers } from "../../../../src/rpc/calls/peers.js";
 import type { ClientPool, PeerClients } from "../../../../src/rpc/transport/client-pool.js";
+import { problemFrom, statusOf } from "../../../../src/rpc/transport/status.js";
 import type { PeerStub } from "../../../../src/rpc/transport/unary-client.js";
 
 afterEach(() => vi.useRealTimers());
@@ -89,4 +91,34 @@ test.each([
   await new LeaderTracker(pool as unknown as ClientPool, peers).lookUp();
 
   expect(pool.discard.mock.calls).toEqual(discarded);
+});
+
+test("a read that has to wait is repeated as a unary call", async () => {
+  const members = [{ id: "a", address: "a:1" }];
+  const problem = problemFrom(new QueueError("overloaded", "wait", { field: LARGE_READ_FIELD }));
+  const streamed = vi.fn((...args: [unknown, unknown, unknown, (error: Error) => void]) => {
+    setTimeout(args[3], 0, Object.assign(new Error(), statusOf(problem)));
+    return { cancel: () => undefined };
+  });
+  const peer = {
+    frequent: new Map([["getTask", { stream: {}, call: streamed }]]),
+    tasks: {
+      getChannel: () => ({ getConnectivityState: () => connectivityState.READY }),
+      getTask: (...args: [unknown, unknown, unknown, (error: null, response: object) => void]) => {
+        setTimeout(args[3], 0, null, { task: { id: "large" } });
+        return { cancel: () => undefined };
+      },
+    },
+  } as unknown as PeerClients;
+  const pool = { clientsFor: () => peer } as unknown as ClientPool;
+  const peers = new Peers({ records: () => members, formation: undefined });
+  const leaders = new LeaderTracker(pool, peers);
+  leaders.learn({ members, leaderAddress: "a:1", term: 1, version: 9 });
+
+  const response = await new MeshCaller(pool, peers, leaders, 10_000).invoke("getTask", {
+    id: "large",
+  });
+
+  expect(response).toEqual({ task: { id: "large" } });
+  expect(streamed).toHaveBeenCalledOnce();
 });
