@@ -20,8 +20,8 @@ async function startListening(options: FakeMeshOptions): Promise<URL> {
 }
 
 /** Opens a connection without reading from it. */
-async function openConnection(url: URL): Promise<Socket> {
-  const socket = connect(Number(url.port), url.hostname);
+async function openConnection(url: URL, localAddress = "127.0.0.1"): Promise<Socket> {
+  const socket = connect({ port: Number(url.port), host: url.hostname, localAddress });
   sockets.push(socket);
   socket.on("error", () => undefined);
   await once(socket, "connect");
@@ -35,16 +35,16 @@ async function submit(url: URL): Promise<number> {
 }
 
 /** Requests a response of several megabytes, through a batch whose data is echoed, and does not read it. */
-async function postBatchWithoutReading(url: URL): Promise<Socket> {
-  const socket = await openConnection(url);
+async function postBatchWithoutReading(url: URL, from?: string, length = 24): Promise<Socket> {
+  const socket = await openConnection(url, from);
   const body = JSON.stringify(
-    Array.from({ length: 24 }, () => ({ type: "process", data: "x".repeat(MIB / 2) })),
+    Array.from({ length }, () => ({ type: "process", data: "x".repeat(MIB / 2) })),
   );
   socket.write(
     `POST /tasks/batch HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\ncontent-length: ${body.length}\r\n\r\n`,
   );
   socket.write(body);
-  socket.pause();
+  await once(socket, "readable");
   return socket;
 }
 
@@ -92,7 +92,6 @@ test("a malformed request does not write an error into a response in progress", 
 test("a slow client can read all of a large response", async () => {
   const url = await startListening({});
   const socket = await postBatchWithoutReading(url);
-  await vi.waitFor(() => expect(mesh?.tasks.size).toBe(24), 10_000);
 
   const { bytes, isComplete } = await readRemainder(socket);
 
@@ -114,13 +113,72 @@ test("unread responses over the memory budget are aborted, oldest first", async 
     serverLimits: { waitLimitMs: 0 },
   });
   const oldest = await postBatchWithoutReading(url);
-  await vi.waitFor(() => expect(mesh?.tasks.size).toBe(24), 10_000);
   const next = await postBatchWithoutReading(url);
-  // Wait until the second large response exists. Until then, the first could still be read in full.
-  await vi.waitFor(async () => expect(await countConnections()).toBe(1), 10_000);
 
   expect((await readRemainder(oldest)).isComplete).toBe(false);
   expect((await readRemainder(next)).isComplete).toBe(true);
+});
+
+const readLargeTask = (url: URL) =>
+  fetch(new URL(`/tasks/${mesh?.tasks.keys().next().value}`, url));
+
+test("over the budget, a slow client's next read is rejected, and its responses are completed", async () => {
+  const url = await startListening({
+    limits: { bodiesBytes: MIB },
+    serverLimits: { waitLimitMs: 0 },
+  });
+  const unread = await postBatchWithoutReading(url);
+
+  const rejected = await readLargeTask(url);
+
+  expect(rejected.status).toBe(503);
+  const problem = await rejected.text();
+  expect(problem).toContain('"code":"overloaded"');
+  expect(problem).toContain("limits.bodiesBytes");
+  expect((await readRemainder(unread)).isComplete).toBe(true);
+  expect((await (await readLargeTask(url)).text()).length).toBeGreaterThan(MIB / 2);
+});
+
+test("a burst of responses may exceed the budget until they are overdue", async () => {
+  const url = await startListening({
+    limits: { bodiesBytes: MIB },
+    serverLimits: { waitLimitMs: 600_000 },
+  });
+  const unread = await postBatchWithoutReading(url);
+
+  expect((await (await readLargeTask(url)).text()).length).toBeGreaterThan(MIB / 2);
+  expect((await readRemainder(unread)).isComplete).toBe(true);
+});
+
+test("the client with the most unread bytes makes room, although another's response is older", async () => {
+  const url = await startListening({
+    limits: { bodiesBytes: 40 * MIB },
+    serverLimits: { waitLimitMs: 0 },
+  });
+  const light = await postBatchWithoutReading(url, "127.0.0.2");
+  const heavy = await postBatchWithoutReading(url, "127.0.0.3", 48);
+  const next = await postBatchWithoutReading(url);
+
+  const responses = await Promise.all([light, heavy, next].map(readRemainder));
+
+  expect(responses.map(({ isComplete }) => isComplete)).toEqual([true, false, true]);
+});
+
+test("a response to a client that has left holds no budget", async () => {
+  const url = await startListening({
+    limits: { bodiesBytes: MIB },
+    serverLimits: { waitLimitMs: 0 },
+  });
+  const socket = await openConnection(url);
+  const body = JSON.stringify(Array(4).fill({ type: "process", data: "x".repeat(MIB / 2) }));
+  socket.end(
+    `POST /tasks/batch HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
+  );
+  await vi.waitFor(() => expect(mesh?.tasks.size).toBe(4));
+  // Its response is made after that of the first batch.
+  expect(await submit(url)).toBe(201);
+
+  expect((await (await readLargeTask(url)).text()).length).toBeGreaterThan(MIB / 2);
 });
 
 function countConnections(): Promise<number> {
