@@ -49,7 +49,11 @@ const SMALL_QUEUE = 100;
 /** What the mesh reports about a job. `unread`: the job has to be read. */
 const TAG = { removed: 0, kept: 1, unread: 2 } as const;
 const CURRENT = taskRef("", {});
-const IS_STAMPED = exists(CURRENT, { maxStamp: Number.MAX_SAFE_INTEGER });
+/** Such a job can be removed unread. A child may take its parent with it, which may have a deduplication ID. */
+const IS_PLAIN = [
+  exists(CURRENT, { maxStamp: Number.MAX_SAFE_INTEGER }),
+  not(exists(CURRENT, { related: true })),
+];
 const DELETE = deleteTask(CURRENT, true);
 /** A job that is added during `obliterate` needs the variables, and its number must not be used again. */
 const IS_EMPTY = not(hasTaskIn(...ALL_STATES));
@@ -179,10 +183,10 @@ async function readAndRemove(
 }
 
 /** Returns false if the range had other jobs too. */
-async function deleteStamped(queue: MeshQueue, range: Range): Promise<boolean> {
+async function deletePlain(queue: MeshQueue, range: Range): Promise<boolean> {
   // The leader holds the next jobs in memory. If those went first, it would load every other job to replace them.
   const reversed = range.state === TaskState.PENDING && !range.minRank;
-  const changes = [stopWhen([IS_STAMPED], DELETE), report(TAG.unread)];
+  const changes = [stopWhen(IS_PLAIN, DELETE), report(TAG.unread)];
   return isDone(await changeEach(queue, { ...range, reversed }, ...changes));
 }
 
@@ -193,7 +197,7 @@ export async function drain(queue: MeshQueue, withDelayed: boolean): Promise<voi
   );
   for (const type of ["wait", ...(withDelayed ? ["delayed"] : []), "prioritized"]) {
     const range = rangeOf(type) ?? {};
-    if (!(await deleteStamped(queue, range))) await readAndRemove(queue, range, Infinity);
+    if (!(await deletePlain(queue, range))) await readAndRemove(queue, range, Infinity);
   }
 }
 
@@ -214,13 +218,13 @@ async function removeOldest(
     hasFinished && untilMs < Infinity ? queue.session.clock.meshTimeOf(untilMs) + 1 : undefined;
   const range = { state, minRank, maxRank, beforeMs };
   const maxStamp = Math.min(Math.max(0, Math.floor(untilMs) || 0), Number.MAX_SAFE_INTEGER);
-  const isOld = hasFinished ? [IS_STAMPED] : [exists(CURRENT, { maxStamp })];
+  const isOld = hasFinished ? [] : [exists(CURRENT, { maxStamp })];
   const isUnstarted = hasFinished || minRank > 0 ? [] : [not(exists(CURRENT, { started: true }))];
   const reports = await changeEach(
     queue,
     { ...range, total: limit < Infinity ? limit : undefined },
-    stopWhen([...isOld, ...isUnstarted], report(TAG.removed, CURRENT), DELETE),
-    stopWhen([IS_STAMPED, ...isUnstarted], report(TAG.kept)),
+    stopWhen([...IS_PLAIN, ...isOld, ...isUnstarted], report(TAG.removed, CURRENT), DELETE),
+    stopWhen([...IS_PLAIN, ...isUnstarted], report(TAG.kept)),
     report(TAG.unread, CURRENT),
   );
   const left = reports?.filter(({ tag }) => tag !== TAG.removed).length ?? limit;
@@ -301,7 +305,7 @@ export async function obliterate(queue: MeshQueue, force: boolean): Promise<void
     await Promise.all(cancellations);
   }
   for (const state of ALL_STATES) {
-    if (await deleteStamped(queue, { state })) continue;
+    if (await deletePlain(queue, { state })) continue;
     for await (const page of queue.pages({ state })) await deleteJobs(queue, page.map(queue.jobOf));
   }
   const deletions = await variableDeletions(queue);

@@ -67,7 +67,7 @@ export interface NewJob {
 }
 
 /** @param fields without an ID, the job gets the transaction's number */
-export function draftOf(queue: MeshQueue, fields: Envelope, data: string, isStamped = true): Draft {
+export function draftOf(queue: MeshQueue, fields: Envelope, data: string): Draft {
   const envelope = { v: ENVELOPE_VERSION, ...fields } as const;
   const { id, name, opts, timestamp, parent, hasChildren } = envelope;
   const { meshName, taskIds, session } = queue;
@@ -78,7 +78,7 @@ export function draftOf(queue: MeshQueue, fields: Envelope, data: string, isStam
   const dueAtMs = timestamp + delayMs;
   const rank = session.rankOf(opts.priority);
   const parentage = parent && parentageOf(queue, id, parent);
-  const stamp = isStamped ? stampOf(envelope) : undefined;
+  const stamp = stampOf(envelope);
   const submit = (placement: Placement | undefined): Change => {
     const task = { $case: "request", value: request } as const;
     const value = { task, numbered, externalId: id, rank, placement, parentage, stamp };
@@ -135,7 +135,6 @@ function additionOf(
   { queue, job, jobId, parentKeyOpts }: NewJob,
   position: number,
   flowKeys: ReadonlySet<string>,
-  isStamped: boolean,
 ): Change[] {
   checkOptions(job.opts);
   checkDataSize(`the job "${job.name}"`, job.data);
@@ -150,8 +149,11 @@ function additionOf(
   const name = typeof job.name === "number" ? String(job.name) : job.name;
   const timestamp = Math.trunc(numberOf(job.timestamp) ?? Date.now());
   const hasChildren = parentKeyOpts?.addToWaitingChildren === true || undefined;
-  const envelope = { id, name, opts, timestamp, parent, scheduler, hasChildren };
-  const draft = draftOf(queue, envelope, job.data, isStamped);
+  const draft = draftOf(
+    queue,
+    { id, name, opts, timestamp, parent, scheduler, hasChildren },
+    job.data,
+  );
   const tag = position * OUTCOME.count;
   const changes = [increment(queue.variable(COUNTER_KEY))];
   const parentTask = parent && parentRef(queue, parent);
@@ -229,11 +231,6 @@ export async function addJobs(
   { isFlow = false, onPause, onJobAdded }: AddOptions = {},
 ): Promise<(string | Error)[]> {
   const flowKeys = new Set(isFlow ? jobs.map((one) => one.queue.jobKey(one.jobId ?? "")) : []);
-  // A parent is removed with its last child in the same queue. Unless a flow has added it, it may be deduplicated.
-  const isStamped = !jobs.some(
-    ({ queue: own, job: { parent, parentKey = "" } }) =>
-      parent?.queueKey === own.qualifiedName && !flowKeys.has(parentKey),
-  );
   const parts = [{ jobs: [] as NewJob[], changes: [] as Change[], weight: 0, submissions: 0 }];
   for (const job of jobs) {
     let part = parts.at(-1) as (typeof parts)[number];
@@ -246,7 +243,7 @@ export async function addJobs(
       part.submissions + submissions > TRANSACTION_LIMITS.submissions
     )
       parts.push((part = { jobs: [], changes: [], weight: 0, submissions: 0 }));
-    const changes = additionOf(job, part.jobs.push(job) - 1, flowKeys, isStamped);
+    const changes = additionOf(job, part.jobs.push(job) - 1, flowKeys);
     part.changes.push(...changes);
     part.weight += weightOf(changes);
     part.submissions += submissions;

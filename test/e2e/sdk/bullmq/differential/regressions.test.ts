@@ -199,7 +199,7 @@ describe.for([REDIS, THREE_NODES])("on $name", { timeout: 180_000 }, ({ start })
     async (call) => {
       const [queue, worker] = [app.queue(), app.worker(null)];
       const throttled = (id: string) => ({ deduplication: { id, ttl: HOUR_MS } });
-      const ids = ["direct", "nested", "kept"];
+      const ids = ["direct", "nested", "attached", "kept"];
       for (const id of ids) await queue.add(id, {}, { jobId: id, ...throttled(id) });
       const parents = [];
       for (const id of ids) parents.push(await worker.getNextJob(id));
@@ -207,6 +207,8 @@ describe.for([REDIS, THREE_NODES])("on $name", { timeout: 180_000 }, ({ start })
       const leaf = { name: "leaf", queueName: queue.name };
       await queue.add("child", {}, under("direct"));
       await app.flows().add({ ...leaf, opts: under("nested"), children: [leaf] });
+      await queue.add("child", {}, { jobId: "orphan" });
+      await queue.add("child", {}, { jobId: "orphan", ...under("attached") });
       await queue.add("child", {}, under("kept"));
       await queue.add("child", {}, { ...under("kept"), delay: HOUR_MS });
       for (const parent of parents) await parent.moveToWaitingChildren(parent.name);
@@ -214,7 +216,7 @@ describe.for([REDIS, THREE_NODES])("on $name", { timeout: 180_000 }, ({ start })
       await (call === "drain" ? queue.drain() : queue.clean(-HOUR_MS, 0, "wait"));
 
       for (const id of ids) await queue.add(id, {}, throttled(id));
-      expect(namesOf(await queue.getWaiting())).toEqual(["direct", "nested"]);
+      expect(namesOf(await queue.getWaiting())).toEqual(["direct", "nested", "attached"]);
     },
   );
 
