@@ -75,7 +75,14 @@ describe("the docs", () => {
     expect(fileNamesOn(page).filter((name) => !exists(name))).toEqual([]);
   });
 
-  test.each(["README.md", ...pages])("%s has no broken links", (page) => {
+  test("the changelog lists each breaking change once", () => {
+    const changelog = readFileSync(path.join(root, "CHANGELOG.md"), "utf8");
+    const programs = Array.from(changelog.matchAll(/^\| (.+?) +\|/gm), ([, program]) => program);
+
+    expect(programs).toEqual([...new Set(programs)]);
+  });
+
+  test.each(["README.md", "CHANGELOG.md", ...pages])("%s has no broken links", (page) => {
     const broken = linksOn(page).filter(({ file, heading }) => {
       if (!existsSync(path.join(root, file))) return true;
       return heading !== undefined && !headingsOf(file).includes(heading);
