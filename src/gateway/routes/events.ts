@@ -56,7 +56,10 @@ export const eventSection = {
 /** Adds `GET /events`. It returns 503 to a client that has used its share of the streams. */
 export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
   const { mesh, meshOf, config, stopping } = context;
-  const quota = new ClientQuota({ name: "event streams", perServer: config.limits.eventClients });
+  const quota = new ClientQuota({
+    name: "event streams (limits.eventClients)",
+    perServer: config.limits.eventClients,
+  });
 
   // A HEAD request would never finish.
   app.get(routeOf("watchEvents").url, { exposeHeadRoute: false }, async (request, reply) => {

@@ -28,7 +28,7 @@ export const overviewQuery = z.strictObject({
 export function overviewRoutes(app: FastifyInstance, context: RouteContext): void {
   const { overview, config, stopping } = context;
   const quota = new ClientQuota({
-    name: "overview streams",
+    name: "overview streams (limits.eventClients)",
     perServer: config.limits.eventClients,
   });
 
