@@ -1,6 +1,5 @@
 // The `taskmesh import` and `taskmesh export` commands and their options.
 import { Command, Option } from "commander";
-import { MAX_PRIORITY } from "../../contract/input/define-task.js";
 import { clientCommand } from "../context.js";
 import { usageError } from "../../tooling/exit.js";
 import type { Flags } from "./run.js";
@@ -31,9 +30,6 @@ export function importCommand(): Command {
           "with --all: move each queue when the new release opens it, and its new jobs until Ctrl-C",
         ).conflicts("dryRun"),
       )
-      .addOption(
-        new Option("--when-opened").implies({ follow: true }).conflicts("dryRun").hideHelp(),
-      )
       .option(
         "--except <queues>",
         "with --all: comma-separated queues to leave in Redis",
@@ -47,11 +43,6 @@ export function importCommand(): Command {
         ).conflicts(["into", "type", "timezone"]),
       )
       .option(...NAMESPACE_OPTION)
-      .option(
-        "--priority-levels <limits>",
-        "only for a backend that had the priority option: the highest priority of each level, such as 1,10,100",
-        parsePriorityLevels,
-      )
       .option("--into <queue>", "destination queue (default: the same name)")
       .option("--type <type>", "task type for all jobs (default: each job's name)")
       .option("--timezone <zone>", "time zone of cron patterns without one (default: UTC)")
@@ -95,16 +86,5 @@ function parseVersion(text: string): string {
   if (/^[56](\.\d+){0,2}$/.test(text)) return text;
   throw usageError(
     `--bullmq-version ${text}: expected a version of BullMQ 5 or 6, such as 6 or 5.1`,
-  );
-}
-
-function parsePriorityLevels(text: string): readonly number[] {
-  const limits = text.split(",").map(Number);
-  const isAscending = limits.every(
-    (limit, at) => Number.isInteger(limit) && limit > (limits[at - 1] ?? 0),
-  );
-  if (isAscending && limits.length <= MAX_PRIORITY) return limits;
-  throw usageError(
-    `--priority-levels ${text}: expected up to ${MAX_PRIORITY} ascending positive integers, such as 1,10,100`,
   );
 }

@@ -27,7 +27,6 @@ export interface Flags extends ClientOptions, Partial<ImportOptions> {
   readonly follow?: boolean;
   readonly namespace?: string;
   readonly except?: readonly string[];
-  readonly priorityLevels?: readonly number[];
   readonly bullmqVersion?: string;
 }
 
@@ -36,13 +35,8 @@ export async function importOne(url: string, flags: Flags): Promise<void> {
   if ((follow ?? except) !== undefined) throw usageError("--follow and --except require --all");
   if (queue === undefined)
     throw usageError("required option '--queue <name>' not specified; name a queue, or pass --all");
-  const backendFlags = {
-    "--priority-levels": flags.priorityLevels,
-    "--namespace": flags.namespace,
-  };
-  for (const [flag, value] of Object.entries(backendFlags))
-    if (value !== undefined && flags.backend !== true)
-      throw usageError(`${flag} requires --backend`);
+  if (flags.namespace !== undefined && flags.backend !== true)
+    throw usageError("--namespace requires --backend");
   // A queue name in a Redis Cluster often has a hash tag, as in `{mail}`.
   const into = flags.into ?? queue.replace(/\{([^{}]+)\}/, "$1");
   if (flags.backend !== true && !isName(into))

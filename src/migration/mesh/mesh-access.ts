@@ -1,6 +1,6 @@
 // How a migration reaches the mesh.
 import type { ClusterJson } from "../../contract/resources/cluster.js";
-import { Session, type SessionOptions } from "../../sdk/bullmq/session.js";
+import { Session } from "../../sdk/bullmq/session.js";
 import { type ClientConfig, sdkCredentialsOf } from "../../tooling/credentials.js";
 import { type GatewayClient, objectsOf, textOf } from "../../tooling/gateway-client.js";
 
@@ -11,31 +11,15 @@ export interface MeshAccess {
   readonly token?: string;
   /** Empty if the application has none. */
   readonly namespace: string;
-  readonly priorityLevels?: readonly number[];
-}
-
-/** Ranks jobs as a backend of release 0.6 does with its option `priority`. */
-class LevelledSession extends Session {
-  readonly #levels: readonly number[];
-
-  constructor(options: SessionOptions, levels: readonly number[]) {
-    super(options);
-    this.#levels = levels;
-  }
-
-  override rankOf(priority: number | null | undefined): number {
-    return priority ? this.#levels.filter((limit) => limit < priority).length + 1 : 0;
-  }
 }
 
 /** The backend talks to the nodes, so the gateway only supplies their addresses. */
 export async function backendSession(access: MeshAccess, timeoutMs?: number): Promise<Session> {
-  const { gateway, config, token, priorityLevels: levels } = access;
+  const { gateway, config, token } = access;
   const members = objectsOf((await gateway.call<ClusterJson>("/cluster")).members);
-  const options = {
+  return new Session({
     nodes: members.map(({ address }) => textOf(address)),
     ...(await sdkCredentialsOf(config, token)),
     timeoutMs,
-  };
-  return levels === undefined ? new Session(options) : new LevelledSession(options, levels);
+  });
 }

@@ -274,26 +274,13 @@ test("jobs run in the order in which BullMQ runs them", SLOW, async () => {
   expect(ran.mesh).toEqual(ran.redis);
 });
 
-test("--priority-levels ranks the priorities above its last level after it", SLOW, async () => {
-  const redisQueue = closeAfterTest(new Queue(name, redisOptions()));
-  for (const priority of [1, 10, 500, 5_000]) await redisQueue.add("job", {}, { priority });
-
-  expect((await runImport("--priority-levels", "10,1000")).left).toEqual({});
-
-  const queue = meshQueue();
-  expect((await queue.getJob("3"))?.priority).toBe(500);
-  expect(await queue.getCountsPerPriority([1, 2, 3])).toEqual({ 1: 2, 2: 1, 3: 1 });
-});
-
 test("options that do not apply are rejected", SLOW, async () => {
   const results = await Promise.all([
     runCommand("--backend", "--into", "other"),
-    runCommand("--priority-levels", "1,2"),
-    runCommand("--backend", "--priority-levels", "2,1"),
+    runCommand("--namespace", "shop"),
   ]);
   expect(results.map(({ stderr }) => stderr)).toEqual([
     expect.stringContaining("cannot be used with"),
     expect.stringContaining("requires --backend"),
-    expect.stringContaining("ascending positive integers"),
   ]);
 });
