@@ -2,6 +2,7 @@
 import { createRequire } from "node:module";
 import path from "node:path";
 import * as bullmq from "bullmq";
+import * as olderBullmq from "bullmq-older";
 import { expect, onTestFinished, test } from "vitest";
 import * as backend from "../../../src/sdk/bullmq/index.js";
 import { buildCli, packageRoot } from "../../support/built-cli.js";
@@ -17,7 +18,8 @@ test("workers convert the jobs of format 4, and a child that had failed can be r
   const { mesh, contents } = await openFrozen(4);
   const stored = contents.log.jobs as StoredJobs;
   const { parents, children } = stored.names;
-  const [first, second] = [1, 2].map(() => new Application(mesh, bullmq, backend));
+  // The archive has a job with the ID "failed", which the latest BullMQ does not let an application add.
+  const [first, second] = [1, 2].map(() => new Application(mesh, olderBullmq, backend));
   for (const application of [first, second]) onTestFinished(() => application.close());
 
   let finished = 0;
