@@ -88,10 +88,10 @@ test.for(["refuses connections", "is frozen"])(
     const held: Promise<unknown>[] = [];
     // Each round has calls of its own, and there are more of them than a client or a stream has slots.
     for (let round = 0; round < 20; round += 1) {
-      for (const submit of round < 2 ? [...callers, ...bulkCallers] : callers) {
-        held.push(submit(`key-${held.length}`));
-        await submit();
-      }
+      const active = round < 2 ? [...callers, ...bulkCallers] : callers;
+      for (const submit of active) held.push(submit(`key-${held.length}`));
+      // One at a time, they could outlast the held ones' timeouts on a busy machine.
+      await Promise.all(active.map((submit) => submit()));
     }
 
     expect(await announcedMs()).toBeGreaterThan(0);
