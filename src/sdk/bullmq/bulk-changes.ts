@@ -31,6 +31,7 @@ import {
   priorityOf,
   VISIBLE_STATES,
 } from "./job-format.js";
+import { isPlain } from "./job-removal.js";
 import { moveToWait } from "./job-updates.js";
 import { rangeOf } from "./listing.js";
 import { type MeshQueue, prefixQuery } from "./mesh-queue.js";
@@ -49,11 +50,7 @@ const SMALL_QUEUE = 100;
 /** What the mesh reports about a job. `unread`: the job has to be read. */
 const TAG = { removed: 0, kept: 1, unread: 2 } as const;
 const CURRENT = taskRef("", {});
-/** Such a job can be removed unread. A child may take its parent with it, which may have a deduplication ID. */
-const IS_PLAIN = [
-  exists(CURRENT, { maxStamp: Number.MAX_SAFE_INTEGER }),
-  not(exists(CURRENT, { related: true })),
-];
+const IS_PLAIN = isPlain(CURRENT);
 const DELETE = deleteTask(CURRENT, true);
 /** A job that is added during `obliterate` needs the variables, and its number must not be used again. */
 const IS_EMPTY = not(hasTaskIn(...ALL_STATES));

@@ -60,7 +60,15 @@ class Removal {
   }
 }
 
-/** Removes a job without reading it. Returns false if it is active, or has relatives or no stamp (see `stampOf`). */
+/**
+ * The conditions for removing a job unread: it has a stamp (see `stampOf`) and no relatives. A child may take its
+ * parent with it, which may have a deduplication ID.
+ */
+export function isPlain(ref: TaskRef): Condition[] {
+  return [not(exists(ref, { related: true })), exists(ref, { maxStamp: Number.MAX_SAFE_INTEGER })];
+}
+
+/** Removes a job without reading it. Returns false if it is active, or not plain. */
 async function removeUnread(queue: MeshQueue, jobId: string): Promise<boolean> {
   const ref = queue.jobRef(jobId);
   const { PENDING, DELAYED, COMPLETED, DEAD } = TaskState;
@@ -74,10 +82,7 @@ async function removeUnread(queue: MeshQueue, jobId: string): Promise<boolean> {
     removed("wait"),
   );
   const removable = inState(ref, PENDING, DELAYED, COMPLETED, DEAD);
-  const conditions = [
-    not(exists(ref, { related: true })),
-    exists(removable, { maxStamp: Number.MAX_SAFE_INTEGER }),
-  ];
+  const conditions = [...isPlain(ref), exists(removable)];
   const { applied, found } = await queue.transact([event, deleteTask(ref)], { conditions });
   return applied || found[0]?.state === TaskState.UNSPECIFIED;
 }
