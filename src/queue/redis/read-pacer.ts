@@ -16,8 +16,8 @@ export class ReadPacer {
   readonly #window = new WeightedSemaphore(WINDOW_BYTES);
 
   /**
-   * Runs a read of this size in its turn. The turn lasts at least twice as long as the read, because the response has
-   * yet to be sent. A busy machine therefore serves fewer bytes, instead of falling behind.
+   * Runs a read of this size in its turn. The turn continues for as long as the read took, up to a limit, because the
+   * response has yet to be sent. A busy machine therefore serves fewer bytes, instead of falling behind.
    * @throws QueueError "overloaded"
    */
   async run<T>(bytes: number, read: () => Promise<T>): Promise<T> {
