@@ -165,20 +165,26 @@ test("the client with the most unread bytes makes room, although another's respo
 });
 
 test("a response to a client that has left holds no budget", async () => {
-  const url = await startListening({
-    limits: { bodiesBytes: MIB },
-    serverLimits: { waitLimitMs: 0 },
+  mesh = await FakeMesh.start({ limits: { bodiesBytes: MIB }, serverLimits: { waitLimitMs: 0 } });
+  let lateResponse: string | undefined;
+  const addresses: string[] = [];
+  mesh.app.addHook("preHandler", async (request, reply) => {
+    // A socket keeps its address after closing only if it was read, as authentication does.
+    addresses.push(request.ip);
+    const response = lateResponse;
+    lateResponse = undefined;
+    if (response === undefined) return;
+    await once(reply.raw.destroy(), "close");
+    await reply.type("application/json").send(response);
   });
-  const socket = await openConnection(url);
-  const body = JSON.stringify(Array(4).fill({ type: "process", data: "x".repeat(MIB / 2) }));
-  socket.end(
-    `POST /tasks/batch HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\ncontent-length: ${body.length}\r\n\r\n${body}`,
-  );
-  await vi.waitFor(() => expect(mesh?.tasks.size).toBe(4));
-  // Its response is made after that of the first batch.
-  expect(await submit(url)).toBe(201);
+  const url = new URL(await mesh.listen());
+  await readRemainder(await postBatchWithoutReading(url, undefined, 1));
+  lateResponse = await (await readLargeTask(url)).text();
+
+  await expect(readLargeTask(url)).rejects.toThrow("fetch failed");
 
   expect((await (await readLargeTask(url)).text()).length).toBeGreaterThan(MIB / 2);
+  expect(new Set(addresses).size).toBe(1);
 });
 
 function countConnections(): Promise<number> {
