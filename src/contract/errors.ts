@@ -119,5 +119,15 @@ export function taskNotFound(id: string): QueueError {
   return new QueueError("not_found", `there is no task ${id}; ${remedy}`, { field: "id" });
 }
 
+/** @param subject such as `queue "mail"` */
+export function queueForbidden(
+  subject: string,
+  allowed: readonly string[],
+  field: string,
+): QueueError {
+  const remedy = `use a token whose scope lists it, or one of these queues: ${allowed.join(", ")}`;
+  return new QueueError("forbidden", `permission denied for ${subject}; ${remedy}`, { field });
+}
+
 /** The `field` of an "overloaded" read that has to wait for other large reads. Clients repeat it. */
 export const LARGE_READ_FIELD = "size";

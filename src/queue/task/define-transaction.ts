@@ -1,7 +1,7 @@
 // Validates a transaction and converts it to its form in the log. It also finds out what the leader must know before
 // Redis has evaluated it, such as which queues it may take pending tasks from.
 import { ulid } from "ulid";
-import { QueueError, requireThat } from "../../contract/errors.js";
+import { QueueError, queueForbidden, requireThat } from "../../contract/errors.js";
 import {
   checkType,
   defineEdit,
@@ -495,8 +495,7 @@ class Definer {
     requireThat(isName(name), "queue", NAME_RULE);
     const { within } = this.#context;
     if (within === undefined || within.includes(name)) return;
-    const message = `permission denied for queue "${name}"; allowed queues: ${within.join(", ")}`;
-    throw new QueueError("forbidden", message, { field: "queue" });
+    throw queueForbidden(`queue "${name}"`, within, "queue");
   }
 }
 

@@ -337,6 +337,7 @@ describe("a token scoped to the mail queue", () => {
       expect(await handle.result()).toBe("hello Ada");
       await expect(application.submit("greet", "Eve", { queue: "reports" })).rejects.toMatchObject({
         code: "forbidden",
+        message: expect.stringMatching(/"reports"; use a token .* queues: mail/) as unknown,
       });
       await application.close();
     }

@@ -8,7 +8,7 @@ import { TaskFilter } from "../../../gen/mesh/v1/task_selection.js";
 import type { SubmitTaskRequest } from "../../../gen/mesh/v1/task_service.js";
 import type { Writer } from "../../../gen/mesh/v1/writer.js";
 import { DEFAULT_QUEUE, isOperationId } from "../../../contract/input/identifiers.js";
-import { QueueError, taskNotFound } from "../../../contract/errors.js";
+import { QueueError, queueForbidden, taskNotFound } from "../../../contract/errors.js";
 import type { CallerScope } from "../server/caller-scope.js";
 import type {
   NamesWith,
@@ -69,8 +69,7 @@ export class ScopedCaller {
   requireQueue(queue: string, field = "queue"): void {
     if (this.canAccess(queue)) return;
     const name = queue === "" ? DEFAULT_QUEUE : queue;
-    const message = `permission denied for queue "${name}"; allowed queues: ${this.queues?.join(", ") ?? ""}`;
-    throw new QueueError("forbidden", message, { field });
+    throw queueForbidden(`queue "${name}"`, this.queues ?? [], field);
   }
 
   /** @throws QueueError "forbidden" */

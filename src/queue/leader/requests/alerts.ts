@@ -1,6 +1,6 @@
 // Resolves the alert that `onDead` names when its task is submitted. Redis creates it from that definition when the
 // task dies, so applying the log depends on no defaults.
-import { QueueError } from "../../../contract/errors.js";
+import { QueueError, queueForbidden } from "../../../contract/errors.js";
 import { requestOf } from "../../../contract/input/type-defaults.js";
 import type { TaskDefinition, TypeDefaults } from "../../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../../gen/mesh/v1/task_service.js";
@@ -29,10 +29,8 @@ export function defineAlert(
     throw new QueueError(error.code, message, { field: "onDead", cause: error });
   }
   const { type, within } = onDead;
-  if (within.length > 0 && !within.includes(alert.queue)) {
-    const message = `permission denied for the queue of the onDead type ${JSON.stringify(type)}; allowed queues: ${within.join(", ")}`;
-    throw new QueueError("forbidden", message, { field: "onDead" });
-  }
+  if (within.length > 0 && !within.includes(alert.queue))
+    throw queueForbidden(`the queue of the onDead type ${JSON.stringify(type)}`, within, "onDead");
   // A unique key would merge the alerts of several deaths, Redis cannot encrypt metadata, and alerts must not loop.
   const omitted = { uniqueKey: "", keyScope: undefined, metadata: {}, onDead: undefined };
   return { ...alert, ...omitted, id: "", data: "" };

@@ -171,7 +171,7 @@ class Migration:
         others = source.queues() - self._queues.keys() if self._covers_all_queues else set()
         for queue in sorted(others):
             if source.remainder(queue):
-                lines.append(f"{queue} is not in task_queues: name it with --queues")
+                lines.append(f"{queue} is not in task_queues: name it with --queues or queues=")
         return lines
 
 
