@@ -2,6 +2,7 @@
 // include test/e2e, and test/support/schedule/tiers.ts selects their files.
 import { randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { configDefaults, defineConfig } from "vitest/config";
 import { MAX_WORKERS } from "./test/support/free-ports.js";
@@ -16,6 +17,9 @@ const selected = new Set(filesOfTier(tier));
 const { NODE_EXTRA_CA_CERTS } = process.env;
 if (NODE_EXTRA_CA_CERTS !== undefined) process.env["REGISTRY_CA_CERTS"] = NODE_EXTRA_CA_CERTS;
 delete process.env["NODE_EXTRA_CA_CERTS"];
+
+// The tests start thousands of processes, and compiling their modules is a fifth of each start.
+process.env["NODE_COMPILE_CACHE"] ??= join(tmpdir(), "taskmesh-test-compile-cache");
 
 /**
  * A fake clock also captures the timers of whatever an earlier file in the same worker left running, such as
