@@ -58,8 +58,8 @@ const ALONE: Record<string, string[]> = {
   "test/e2e/deploy/production/pods.test.ts": [
     "test/e2e/deploy/manifests.test.ts",
     "test/e2e/docs/site.test.ts",
+    "test/unit/**/*.test.ts",
   ],
-  "test/e2e/deploy/chart/pods.test.ts": ["test/unit/**/*.test.ts"],
 };
 const lastGroups = Object.entries(ALONE).map(([file, fillers]) =>
   includesEndToEnd && tier === undefined ? [file, ...fillers] : [file],

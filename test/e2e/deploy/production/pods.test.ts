@@ -1,5 +1,6 @@
-// Runs the production scenario on the pods of the Helm chart.
+// Runs the production scenario and the Kubernetes guide's procedures on the pods of the Helm chart.
 import { afterAll, describe, expect } from "vitest";
+import { describeProcedures } from "../chart/procedures.js";
 import { PODS, Release, SKIP_REASON } from "../chart/release.js";
 import { serverTests } from "../servers/server-tests.js";
 import { type Platform, productionScenario } from "./scenario.js";
@@ -14,12 +15,16 @@ const pods: Platform = {
     await release.install();
     return release.connectionString();
   },
+  describeProcedures: () => describeProcedures(release, tests),
+  // The same rollout removes the pod that the procedures have added.
   async rollOutUpgrade() {
-    await release.init("--image", "registry.example.com/taskmesh:2");
+    await release.taskmesh(PODS[0], "drain", "taskmesh-3", "--wait", "2m");
+    await release.init("--replicas", "3", "--image", "registry.example.com/taskmesh:2");
     await release.upgrade("--wait");
 
+    await release.taskmesh(PODS[0], "status", "--wait-ready");
     const inTurn = PODS.toReversed().flatMap((pod) => [`${pod} created`, `${pod} ready`]);
-    expect(release.takeEvents().slice(2 * PODS.length)).toEqual(inTurn);
+    expect(release.takeEvents()).toEqual(inTurn);
   },
   async loseMachine() {
     const pod = await release.concentrate();

@@ -6,6 +6,8 @@ import { POLL, type serverTests, TIMEOUT_MS } from "../servers/server-tests.js";
 export interface Platform {
   /** @returns the applications' connection string */
   install(): Promise<string>;
+  /** Declares the platform's own tests, which run before the upgrade. */
+  describeProcedures?(): void;
   rollOutUpgrade(): Promise<void>;
   /** Cuts the power of the machine that has both the leader and the Redis primary. @returns its replacement */
   loseMachine(): Promise<() => Promise<void>>;
@@ -35,6 +37,8 @@ export function productionScenario(
     startApplications();
     await expectFullService();
   });
+
+  platform.describeProcedures?.();
 
   test("fails no call during a rolling upgrade", options, async () => {
     await platform.rollOutUpgrade();
