@@ -20,3 +20,10 @@ export function payloadText(payload: Payload): string {
 export function pinsLargerBuffer(view: Uint8Array): boolean {
   return view.byteLength < MIN_RETAINED_SHARE * view.buffer.byteLength;
 }
+
+/** Copies bytes into memory of their own. A small `Buffer.from` would keep a whole block of Node.js's pool alive. */
+export function unpooledCopy(view: Uint8Array): Buffer {
+  const copy = Buffer.allocUnsafeSlow(view.byteLength);
+  copy.set(view);
+  return copy;
+}

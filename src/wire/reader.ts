@@ -1,7 +1,7 @@
 // The protobuf reader of the generated code: the library's, plus reads that avoid BigInts and copies.
 import { isUtf8 } from "node:buffer";
 import { BinaryReader } from "@bufbuild/protobuf/wire";
-import { MAX_TEXT_PAYLOAD_BYTES, type Payload, pinsLargerBuffer } from "./payload.js";
+import { MAX_TEXT_PAYLOAD_BYTES, type Payload, pinsLargerBuffer, unpooledCopy } from "./payload.js";
 
 /** Seven bytes of a varint hold 49 bits, which a number represents exactly. */
 const MAX_EXACT_VARINT_BYTES = 7;
@@ -37,7 +37,7 @@ export class WireReader extends BinaryReader {
   /** A bytes field that is safe to keep: a view if it fills most of the input, otherwise a copy. */
   buffer(): Buffer {
     const view = this.bytes();
-    return pinsLargerBuffer(view) ? Buffer.from(view) : asBuffer(view);
+    return pinsLargerBuffer(view) ? unpooledCopy(view) : asBuffer(view);
   }
 
   /** Reads a varint below 2^49. For any other, returns undefined and consumes nothing. */

@@ -5,6 +5,7 @@ import type { QueueError } from "../../contract/errors.js";
 import type { Command, OperateCommand } from "../../gen/mesh/v1/command.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { OperationRecord } from "../../gen/mesh/v1/snapshot.js";
+import { unpooledCopy } from "../../wire/payload.js";
 
 /** The leader rejects operations beyond this limit, so that none is evicted before it expires. */
 export const MAX_OPERATIONS = 200_000;
@@ -17,7 +18,7 @@ const RECORD_OVERHEAD_BYTES = 200;
 /** Records that expire in the same interval are evicted together. */
 const BUCKET_MS = 10_000;
 
-const EMPTY_RESPONSE = Buffer.alloc(0);
+const NO_BYTES = Buffer.alloc(0);
 
 export type KnownOperation = Readonly<OperationRecord>;
 
@@ -79,8 +80,8 @@ export class OperationTable {
         untilMs: expiresAtMs,
         fingerprint,
         index,
-        answer: EMPTY_RESPONSE,
-        note,
+        answer: NO_BYTES,
+        note: note.length === 0 ? NO_BYTES : unpooledCopy(note),
         refused: isRejected,
       });
       return true;
@@ -95,7 +96,7 @@ export class OperationTable {
   /** Stores the response to an operation that took effect. */
   recordResponse(id: string, answer: Uint8Array): void {
     const known = this.#byId.get(id);
-    if (known !== undefined) this.#put({ ...known, answer: Buffer.from(answer) });
+    if (known !== undefined) this.#put({ ...known, answer: unpooledCopy(answer) });
   }
 
   toSnapshot(): readonly KnownOperation[] {

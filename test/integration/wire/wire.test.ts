@@ -135,10 +135,10 @@ describe("WireReader", () => {
     expect(() => reader.payload()).toThrow(/not valid/);
   });
 
-  it("copies a bytes field unless it fills most of the message", () => {
+  it("copies a bytes field into memory of its own unless it fills most of the message", () => {
     const bytes = new WireWriter().bytes(Buffer.alloc(9_000)).bytes(Buffer.alloc(1_000)).finish();
     const reader = new WireReader(bytes);
     expect(reader.buffer().buffer).toBe(bytes.buffer);
-    expect(reader.buffer().buffer).not.toBe(bytes.buffer);
+    expect(reader.buffer().buffer.byteLength).toBe(1_000);
   });
 });
