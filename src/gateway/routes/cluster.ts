@@ -11,13 +11,12 @@ import {
 import { RAFT_LOG, RAFT_LOG_LIMITS } from "../../contract/resources/raft-log.js";
 import { validated } from "../http/validated.js";
 import { operationOf } from "../http/idempotency.js";
-import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
 import { unavailableProblem } from "../http/problem.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
 import { wholeNumber } from "../schemas/query-schema.js";
 import type { Section } from "./endpoint.js";
 import { withClientSignal } from "./context.js";
-import { readCondition } from "./mesh-condition.js";
+import { readCondition, readWithoutCounts } from "./mesh-condition.js";
 
 const MAX_PROBLEMS_PER_KIND = 50;
 
@@ -154,7 +153,7 @@ export const clusterSection = {
       errors: ["not_ready"],
       preHandler: [],
       handle: async ({ context: { mesh } }) => {
-        const cluster = await orUndefined(mesh.cluster("short"));
+        const cluster = await readWithoutCounts(mesh);
         if (cluster !== undefined && cluster.leaderId !== "")
           return { status: "ready", redisWaitMs: cluster.redisWaitMs };
         const detail = cluster === undefined ? "no node is responding" : "the mesh has no leader";

@@ -51,9 +51,14 @@ export function machineReadinessOf(context: MeshContext): MachineReadiness | und
   if (config.nodes.id === undefined) return undefined;
   return new MachineReadiness(config.nodes.id, {
     readMesh: () => readState(mesh, context),
-    readCluster: () => orUndefined(mesh.cluster("short")),
+    readCluster: () => readWithoutCounts(mesh),
     monotonicMs: () => performance.now(),
   });
+}
+
+/** The counts come from Redis, and waiting for a frozen one would use up a health check's time. */
+export function readWithoutCounts(mesh: CallerMesh): Promise<ReadinessInput["cluster"]> {
+  return orUndefined(mesh.cluster("short", { withoutCounts: true }));
 }
 
 async function readState(
@@ -61,7 +66,7 @@ async function readState(
   { config, directory, redisTopology }: MeshContext,
 ): Promise<ReadinessInput> {
   const [cluster, leader, topology] = await Promise.all([
-    orUndefined(mesh.cluster("short")),
+    orUndefined(mesh.cluster("short")).then((counted) => counted ?? readWithoutCounts(mesh)),
     orUndefined(mesh.workers("short")),
     redisTopology.read(),
   ]);

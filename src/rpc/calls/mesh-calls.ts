@@ -343,10 +343,13 @@ export class MeshCalls {
    * Returns the leader's view of the mesh.
    * @throws MeshRejection
    */
-  async cluster(profile: TimeoutProfile = "normal"): Promise<GetClusterResponse> {
+  async cluster(
+    profile: TimeoutProfile = "normal",
+    { withoutCounts = false } = {},
+  ): Promise<GetClusterResponse> {
     const cluster = await this.#caller.invoke(
       "getCluster",
-      { withoutCounts: false },
+      { withoutCounts },
       this.#limitsOf(profile),
     );
     this.#deps.leaders.learn(cluster);

@@ -164,6 +164,13 @@ describe("health", () => {
   it("is ready while a leader is known", async () => {
     expect((await mesh.app.inject("/health/ready")).json()).toEqual({ status: "ready" });
   });
+
+  it("still finds the leader while its counts wait for a frozen Redis", async () => {
+    for (const node of mesh.nodes) node.isRedisFrozen = true;
+
+    expect((await mesh.app.inject("/health/ready")).json()).toEqual({ status: "ready" });
+    expect((await mesh.app.inject("/health")).json()).toMatchObject({ leader: { id: "n1" } });
+  });
 });
 
 it("GET / lists the routes", async () => {

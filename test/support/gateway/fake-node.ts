@@ -11,6 +11,7 @@ import { MINIMUM_VERSION } from "../../../src/contract/input/mesh-versions.js";
 import { OLDEST_INDEX_METADATA_KEY } from "../../../src/rpc/transport/status.js";
 import {
   ClusterServiceService,
+  type GetClusterRequest,
   type GetClusterResponse,
   type LogTime,
   NodeRole,
@@ -81,6 +82,8 @@ export class FakeNode {
   term = 1;
   version = MINIMUM_VERSION;
   clusterQueries = 0;
+  /** Then a request for the counts gets no response. */
+  isRedisFrozen = false;
   redisConnected = true;
   /** The WhyTask response for any known task. */
   why = WhyTaskResponse.decode(new Uint8Array());
@@ -194,7 +197,11 @@ export class FakeNode {
 
   #clusterService(): UntypedServiceImplementation {
     return {
-      getCluster: unary(() => this.#cluster()),
+      getCluster: unary(({ withoutCounts }: GetClusterRequest) =>
+        this.isRedisFrozen && !withoutCounts
+          ? new Promise<never>(() => undefined)
+          : this.#cluster(),
+      ),
       getStatistics: unary((request: GetStatisticsRequest) => {
         this.statistics.push(request);
         return statisticsOf(request);
