@@ -3,6 +3,7 @@
 import type { GetClusterResponse, ListWorkersResponse } from "../../gen/mesh/v1/cluster_service.js";
 import type { Mesh } from "../mesh.js";
 import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
+import { readCluster } from "./read-cluster.js";
 
 /** Interval between polls while the mesh is busy. */
 const BUSY_INTERVAL_MS = 1_000;
@@ -56,7 +57,7 @@ export class ClusterPoller {
 
   async #poll(): Promise<void> {
     const [cluster, leader] = await Promise.all([
-      orUndefined(this.#mesh.cluster("short")),
+      readCluster(this.#mesh),
       orUndefined(this.#mesh.workers("short")),
     ]);
     const previous = this.lastKnown;

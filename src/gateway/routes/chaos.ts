@@ -143,7 +143,7 @@ export const chaosSection = {
             await setRule().catch(async (error: unknown) => {
               if (!(error instanceof UnknownPeer)) throw error;
               // A gateway that has just started must first learn the members from the leader.
-              await context.mesh.cluster("short");
+              await context.mesh.cluster("short", { withoutCounts: true });
               return setRule();
             }),
           );

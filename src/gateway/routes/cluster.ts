@@ -16,7 +16,8 @@ import { requirePresent } from "../../rpc/calls/responses.js";
 import { wholeNumber } from "../schemas/query-schema.js";
 import type { Section } from "./endpoint.js";
 import { withClientSignal } from "./context.js";
-import { readCondition, readWithoutCounts } from "./mesh-condition.js";
+import { readWithoutCounts } from "../overview/read-cluster.js";
+import { readCondition } from "./mesh-condition.js";
 
 const MAX_PROBLEMS_PER_KIND = 50;
 

@@ -10,6 +10,7 @@ import {
 } from "../overview/fault-tolerance.js";
 import { healthReport } from "../overview/health.js";
 import { MachineReadiness } from "../overview/machine-readiness.js";
+import { readCluster, readWithoutCounts } from "../overview/read-cluster.js";
 import { assessReadiness, type ReadinessInput } from "../overview/readiness.js";
 import type { CallerMesh } from "../mesh.js";
 import type { RouteContext } from "./context.js";
@@ -56,17 +57,12 @@ export function machineReadinessOf(context: MeshContext): MachineReadiness | und
   });
 }
 
-/** The counts come from Redis, and waiting for a frozen one would use up a health check's time. */
-export function readWithoutCounts(mesh: CallerMesh): Promise<ReadinessInput["cluster"]> {
-  return orUndefined(mesh.cluster("short", { withoutCounts: true }));
-}
-
 async function readState(
   mesh: CallerMesh,
   { config, directory, redisTopology }: MeshContext,
 ): Promise<ReadinessInput> {
   const [cluster, leader, topology] = await Promise.all([
-    orUndefined(mesh.cluster("short")).then((counted) => counted ?? readWithoutCounts(mesh)),
+    readCluster(mesh),
     orUndefined(mesh.workers("short")),
     redisTopology.read(),
   ]);

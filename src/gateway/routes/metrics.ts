@@ -1,6 +1,6 @@
 // /metrics serves the gateway's metrics, and /metrics/targets lists the nodes, which serve their own.
 import type { FastifyInstance } from "fastify";
-import { orUndefined } from "../../rpc/calls/mesh-rejection.js";
+import { readWithoutCounts } from "../overview/read-cluster.js";
 import {
   Metrics,
   addCertificateMetric,
@@ -64,7 +64,7 @@ export function metricsRoutes(
 
   const targets = new MetricsTargets({
     records: () => directory.records(),
-    members: async () => (await orUndefined(mesh.cluster("short")))?.members,
+    members: async () => (await readWithoutCounts(mesh))?.members,
   });
 
   app.get(routeOf("listMetricsTargets").url, async () =>

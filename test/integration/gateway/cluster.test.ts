@@ -1,7 +1,9 @@
 // Tests the HTTP routes for workers, the cluster and health.
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import { ClusterPoller } from "../../../src/gateway/overview/cluster-poller.js";
 import { WorkerState } from "../../../src/gen/mesh/v1/cluster_service.js";
 import { FakeMesh } from "../../support/gateway/fake-mesh.js";
+import { waitFor } from "../../support/wait-for.js";
 
 let mesh: FakeMesh;
 beforeEach(async () => {
@@ -170,6 +172,16 @@ describe("health", () => {
 
     expect((await mesh.app.inject("/health/ready")).json()).toEqual({ status: "ready" });
     expect((await mesh.app.inject("/health")).json()).toMatchObject({ leader: { id: "n1" } });
+  });
+
+  it("shows the leader on the dashboard while its counts wait for a frozen Redis", async () => {
+    for (const node of mesh.nodes) node.isRedisFrozen = true;
+    const poller = new ClusterPoller(mesh.client);
+
+    poller.startIfDue("");
+
+    await waitFor("the poll has finished", () => poller.latest !== undefined);
+    expect(poller.latest?.cluster).toMatchObject({ leaderId: "n1" });
   });
 });
 

@@ -49,7 +49,7 @@ export class FakeMesh {
       return this.nodes;
     },
   };
-  readonly #client: MeshClient;
+  readonly client: MeshClient;
   readonly #overview: Overview;
   #url: Promise<string> | undefined;
   /** Responses that do not match /openapi.json. */
@@ -61,11 +61,11 @@ export class FakeMesh {
     for (const node of this.nodes) node.rejectionOfType = this.rejectionOfType;
     const { directory } = this;
     const { links, retryForMs = 5_000 } = options;
-    this.#client = new MeshClient({ directory, links, retryForMs });
-    const dependencies = { mesh: this.#client, directory, connections: {}, table: undefined };
+    this.client = new MeshClient({ directory, links, retryForMs });
+    const dependencies = { mesh: this.client, directory, connections: {}, table: undefined };
     this.#overview = new Overview(dependencies);
     this.app = buildServer({
-      mesh: this.#client,
+      mesh: this.client,
       config: configSchema.parse({
         limits: options.limits ?? {},
         access: { allowedHosts: options.allowedHosts },
@@ -90,7 +90,7 @@ export class FakeMesh {
     await Promise.all(mesh.nodes.map((node) => node.start()));
     mesh.directory.nodes = mesh.nodes.map(recordOf);
     mesh.elect("n1");
-    mesh.#client.start();
+    mesh.client.start();
     await mesh.#waitUntilConnected();
     return mesh;
   }
@@ -99,7 +99,7 @@ export class FakeMesh {
   async #waitUntilConnected(): Promise<void> {
     await waitFor("the gateway calls the leader", async () => {
       const request = { withoutCounts: true };
-      const { nodeId, leaderId } = await this.#client.call("getCluster", request, {
+      const { nodeId, leaderId } = await this.client.call("getCluster", request, {
         target: "leader",
       });
       return nodeId === leaderId;
@@ -146,7 +146,7 @@ export class FakeMesh {
     this.stopping.abort(new Error("the test has finished"));
     this.app.server.closeAllConnections();
     await this.app.close();
-    this.#client.stop();
+    this.client.stop();
     for (const node of this.nodes) node.kill();
     if (this.#mismatches.length > 0) throw new Error(this.#mismatches.join("\n"));
   }
