@@ -1,7 +1,7 @@
 // Task types that record the events of each run as JSON lines, in one file per process or named node. Tests use
 // them to see what handlers did, independently of what the mesh reports. JOURNAL_FOLDER names the folder.
 import { execFileSync } from "node:child_process";
-import { appendFileSync, writeFileSync } from "node:fs";
+import { appendFileSync, existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { performance } from "node:perf_hooks";
 import { clearInterval, setInterval } from "node:timers";
@@ -201,16 +201,16 @@ export function handlersOf(node) {
       return { pid: process.pid };
     },
 
-    /** Reports each of `{percents}` at intervals, then runs until it is aborted or `{ms}` has passed. */
+    /** Reports this attempt's `{percents}`, each once the file `<id>.<percent>` exists, and then fails. */
     progressing: async (/** @type {Task} */ task, /** @type {Context} */ context) => {
-      const { percents } = /** @type {{ percents: number[] }} */ (task.data);
+      const { percents } = /** @type {{ percents: number[][] }} */ (task.data);
       record("started", task, context);
-      for (const percent of percents) {
+      for (const percent of percents[task.attempt - 1] ?? []) {
+        while (!existsSync(join(journalFolder(), `${task.id}.${percent}`)))
+          await delay(RUNNING_EVENT_MS, undefined, { signal: context.signal });
         context.progress(percent);
-        await delay(250);
       }
-      await delay(msOf(task.data, node), undefined, { signal: context.signal });
-      return null;
+      throw new Error(`attempt ${String(task.attempt)} fails on purpose`);
     },
 
     /** Runs for `{ms}`, or for `{slowMs}` on the node `{slowNode}`. */

@@ -1,4 +1,6 @@
 // Deadlines, unique keys and dependencies on a mesh of three real nodes.
+import { writeFileSync } from "node:fs";
+import path from "node:path";
 import { ulid } from "ulid";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import {
@@ -245,21 +247,29 @@ describe("a task with dependencies", () => {
 
 describe("progress", () => {
   test("is shown as the handler reports it, and resets with each attempt", async () => {
-    const data = { percents: [10, 42], ms: 60_000 };
-    const { id } = await submit({ type: "progressing", data, timeoutMs: 1_500, maxAttempts: 2 });
-    const waitForProgress = (percent: number) =>
-      waitFor(
-        `the progress is ${percent}`,
-        async () => (await mesh.http.task(id)).progress === percent,
-      );
+    const percents = [
+      [10, 42, 90],
+      [5, 7],
+    ];
+    const { id } = await submit({ type: "progressing", data: { percents }, maxAttempts: 2 });
+    const progress = async () => (await mesh.http.task(id)).progress;
+    const report = (percent: number) =>
+      writeFileSync(path.join(mesh.journal.folder, `${id}.${percent}`), "");
+    const expectShown = (percent: number) => {
+      report(percent);
+      return waitFor(`the progress is ${percent}`, async () => (await progress()) === percent);
+    };
 
-    await waitForProgress(10);
-    await waitForProgress(42);
+    await expectShown(10);
+    await expectShown(42);
+    report(90);
     await waitFor("the second attempt has started", () => startCount(id) === 2);
-    await waitForProgress(42);
+    expect(await progress()).toBeNull();
+    await expectShown(5);
+    report(7);
 
-    const finished = await mesh.http.waitUntilFinished(id);
-    expect(finished).toMatchObject({ status: "dead", attempts: 2, progress: 42 });
+    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ status: "dead", attempts: 2 });
+    await waitFor("the last progress is kept", async () => (await progress()) === 7);
   });
 });
 
