@@ -1,5 +1,5 @@
 // Problem details (RFC 9457), the format of every error response of the gateway.
-import { STATUS_CODES } from "node:http";
+import { http } from "../../platform/network/http.js";
 
 export const PROBLEM_CONTENT_TYPE = "application/problem+json; charset=utf-8";
 
@@ -59,7 +59,7 @@ export function problemBody(problem: HttpProblem, instance?: string): Record<str
   const { status, code, detail, options } = problem;
   return {
     type: `urn:taskmesh:problem:${code}`,
-    title: STATUS_CODES[status] ?? "Error",
+    title: http.STATUS_CODES[status] ?? "Error",
     status,
     detail,
     code,

@@ -1,5 +1,6 @@
 // Converts any error to a problem. The details of unknown errors are hidden.
-import { type ServerResponse, STATUS_CODES } from "node:http";
+import type { ServerResponse } from "node:http";
+import { http } from "../../platform/network/http.js";
 import type { Socket } from "node:net";
 import { QueueError } from "../../contract/errors.js";
 import type { Problem } from "../../gen/mesh/v1/task_service.js";
@@ -80,7 +81,7 @@ export function respondToClientError(error: { readonly code?: string }, socket: 
   const problem = new HttpProblem(status, "malformed_request", detail);
   const body = JSON.stringify(problemBody(problem));
   const head = [
-    `HTTP/1.1 ${problem.status} ${STATUS_CODES[problem.status] ?? "Error"}`,
+    `HTTP/1.1 ${problem.status} ${http.STATUS_CODES[problem.status] ?? "Error"}`,
     `Content-Type: ${PROBLEM_CONTENT_TYPE}`,
     `Content-Length: ${Buffer.byteLength(body)}`,
     "Connection: close",

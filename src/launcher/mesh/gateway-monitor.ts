@@ -1,7 +1,8 @@
 // Checks that this machine's gateway responds.
-import http from "node:http";
+import type { Agent } from "node:http";
 import https from "node:https";
 import type { SupervisorProblem } from "../../contract/fitness.js";
+import { http } from "../../platform/network/http.js";
 import { Probe } from "../children/probe.js";
 import { processProblem } from "../children/process-problem.js";
 import type { SupervisedChild } from "../children/supervised-child.js";
@@ -11,7 +12,7 @@ const ABANDON_AFTER_MS = 30_000;
 
 export class GatewayMonitor {
   readonly #gateway: SupervisedChild;
-  readonly #agent: http.Agent;
+  readonly #agent: Agent;
   readonly #probe: Probe<void>;
 
   constructor(gateway: SupervisedChild, url: string) {

@@ -1,9 +1,10 @@
 // Creates a process's logger: pretty output on a terminal, JSON lines otherwise.
+import { createRequire } from "node:module";
 import { isatty } from "node:tty";
 import { format } from "node:util";
 import { setLogger } from "@grpc/grpc-js";
 import { type DestinationStream, destination, type Logger, pino, stdTimeFunctions } from "pino";
-import { PinoPretty } from "pino-pretty";
+import type { PinoPretty } from "pino-pretty";
 import type { Config } from "../config/schema.js";
 
 export type { Logger } from "pino";
@@ -37,7 +38,9 @@ export function createLogger(options: LoggerOptions): Logger {
   };
   const stream = options.stream ?? destination({ dest: STDOUT, sync: true });
   if (!isPretty(format)) return pino(settings, limitRepeats(stream));
-  const pretty = PinoPretty({
+  // Loaded only here, because a server without a terminal does not need its 40 files.
+  const createPretty = createRequire(import.meta.url)("pino-pretty") as typeof PinoPretty;
+  const pretty = createPretty({
     colorize: process.env["NO_COLOR"] === undefined || process.env["NO_COLOR"] === "",
     destination: stream,
     singleLine: true,

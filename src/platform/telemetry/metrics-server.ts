@@ -1,15 +1,10 @@
 // Serves GET /metrics for a process that has no other HTTP server. With TLS, clients need a mesh certificate.
-import {
-  createServer,
-  type IncomingMessage,
-  type RequestListener,
-  type Server,
-  type ServerResponse,
-} from "node:http";
+import type { IncomingMessage, RequestListener, Server, ServerResponse } from "node:http";
 import { createServer as createSecureServer, type Server as SecureServer } from "node:https";
 import type { AddressInfo, Socket } from "node:net";
 import type { SecureContextOptions } from "node:tls";
 import { once } from "node:events";
+import { http } from "../network/http.js";
 import { Metrics } from "./metrics.js";
 
 /** Enough for Prometheus and occasional manual requests. */
@@ -77,7 +72,7 @@ function createMetricsServer(
   serve: RequestListener,
 ): Server | SecureServer {
   const timeouts = { requestTimeout: HTTP_TIMEOUT_MS, headersTimeout: HTTP_TIMEOUT_MS };
-  if (certificates === undefined) return createServer(timeouts, serve);
+  if (certificates === undefined) return http.createServer(timeouts, serve);
   const { context, onChange, rejectionReason } = certificates;
   const clientCertOptions = { requestCert: true, rejectUnauthorized: false };
   const server = createSecureServer(

@@ -1,6 +1,5 @@
 // Makes grpc-js connect to nodes with `dial`, and keep the connections alive with `closeIfSilent`. It has no hook
 // for either, so this wraps private methods. The library is pinned and bundled, and tests check the effects.
-import { request } from "node:http";
 import type { ClientHttp2Session } from "node:http2";
 import type { Socket } from "node:net";
 import { type ChannelOptions, experimental } from "@grpc/grpc-js";
@@ -8,6 +7,7 @@ import { SubchannelPool } from "@grpc/grpc-js/build/src/subchannel-pool.js";
 import { Http2SubchannelConnector } from "@grpc/grpc-js/build/src/transport.js";
 import { joinHostPort } from "../../contract/input/host-port.js";
 import { dial, dialPath } from "../../platform/network/dial.js";
+import { http } from "../../platform/network/http.js";
 import { closeIfSilent } from "./keepalive.js";
 import { explainPlaintextFailure, explainTlsFailure, recordAttempt } from "./tls-mismatch.js";
 
@@ -183,7 +183,8 @@ function openTunnel(socket: Socket, target: string, login: unknown): Promise<voi
       : {};
   const headers = { host: path, ...authorization };
   return new Promise((resolve, reject) => {
-    request({ method: "CONNECT", path, headers, createConnection: () => socket })
+    http
+      .request({ method: "CONNECT", path, headers, createConnection: () => socket })
       .on("connect", ({ statusCode }, _, head) => {
         if (head.length > 0) socket.unshift(head);
         if (statusCode === 200) resolve();
