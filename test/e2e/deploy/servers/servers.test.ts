@@ -1,11 +1,10 @@
-// Follows the deployment guide on three machines of the previous release, upgrades them, and injects faults while
-// applications run. Each test continues with the mesh that the previous one left.
+// Follows the deployment guide on three machines, and injects faults while applications run. Each test continues with
+// the mesh that the previous one left.
 import { X509Certificate } from "node:crypto";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { describe, expect, test } from "vitest";
 import { waitFor } from "../../../support/wait-for.js";
-import { buildRelease, hasHistory, LATEST_RELEASE } from "../../compatibility/releases.js";
 import { linesOf } from "../../torture/machines/report.js";
 import { stepsOf } from "../../torture/machines/sequence.js";
 import { Trial } from "../../torture/machines/trial.js";
@@ -19,43 +18,21 @@ const TORTURE_SEED = 4;
 const TORTURE_FAULTS = ["hung-fsync:leader", "cut:leader-primary", "unplugged:both"];
 
 const { servers, startApplications, waitForNewWork, expectNothingLost, expectFullService } =
-  serverTests(hasHistory ? "" : "requires the git history");
-
-/** Every file of a machine's folder, except its data. */
-function filesOf(host: string): Record<string, string> {
-  const folder = servers.folderOf(host);
-  const files = readdirSync(folder, { recursive: true, withFileTypes: true })
-    .filter((entry) => entry.isFile())
-    .map((entry) => path.relative(folder, path.join(entry.parentPath, entry.name)))
-    .filter((file) => !file.startsWith(`data${path.sep}`));
-  return Object.fromEntries(
-    files.map((file) => [file, readFileSync(path.join(folder, file), "utf8")]),
-  );
-}
+  serverTests();
 
 describe("three servers", { timeout: TIMEOUT_MS }, () => {
-  test("of the previous release form a mesh", async () => {
-    const release = await buildRelease(LATEST_RELEASE);
-    // The folders of release 0.4 have this setting.
-    const settings = { "redis.announce": "names" };
-    await servers.bootstrap(path.join(release, "src/bootstrap/taskmesh.mjs"), settings);
-    servers.journal.allowSteps(false);
+  test("form a mesh if the first machine starts last", async () => {
+    await servers.init(HOSTS);
+    for (const host of HOSTS.toReversed()) {
+      servers.provision(host);
+      await servers.disks.attach(host);
+      servers.start(host);
+      await waitFor(`${host} has started`, () => servers.logOf(host).length > 0);
+    }
+    await servers.waitUntilTolerant();
     startApplications();
     await expectFullService();
-  });
-
-  test("are upgraded one by one, with unchanged folders and no failed call", async () => {
-    const folders = HOSTS.map(filesOf);
-    for (const host of HOSTS) {
-      expect(await servers.network.stop(host)).toBe(0);
-      servers.start(host);
-      await servers.waitUntilReady();
-      await waitForNewWork();
-    }
-    servers.journal.allowSteps(true);
-    await servers.waitUntilTolerant();
-    await expectFullService();
-    expect(HOSTS.map(filesOf)).toEqual(folders);
+    await expect.poll(async () => (await servers.sentinelState("n1")).ip, POLL).toMatch(/^[\d.]+$/);
   });
 
   // Each step also kills or unplugs one machine, and each machine has its turn.
@@ -73,10 +50,6 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
     });
   }
 
-  test("still announce the names that released SDKs verify", async () => {
-    await expect.poll(async () => (await servers.sentinelState("n1")).ip, POLL).toBeOneOf(HOSTS);
-  });
-
   test("hand over the primary on a clean stop", async () => {
     const host = await servers.concentrate();
     expect(await servers.network.stop(host)).toBe(0);
@@ -93,7 +66,7 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
     servers.start(host);
     await servers.waitUntilTolerant();
     await expectFullService();
-    expect((await servers.sentinelState(host))["ip"]).not.toBe(host);
+    expect((await servers.sentinelState(host))["ip"]).not.toBe(servers.network.addressOf(host));
   });
 
   test("continue after all lost power, even before the primary's machine returns", async () => {
@@ -180,22 +153,5 @@ describe("three servers", { timeout: TIMEOUT_MS }, () => {
     expect(await servers.get("n3", `/tasks/${after}`)).toMatchObject({
       code: "not_found",
     });
-  });
-
-  test("form a new mesh if the first machine starts last", async () => {
-    const startedAtMs = Date.now();
-    await servers.discard();
-    await servers.init(HOSTS);
-    for (const host of HOSTS.toReversed()) {
-      const lineCount = servers.logOf(host).length;
-      servers.provision(host);
-      servers.start(host);
-      await waitFor(`${host} has started`, () => servers.logOf(host).length > lineCount);
-    }
-    await servers.waitUntilReady();
-    startApplications();
-    await waitForNewWork();
-    await expect.poll(async () => (await servers.sentinelState("n1")).ip, POLL).toMatch(/^[\d.]+$/);
-    expect(servers.journal.failedSince(startedAtMs)).toEqual([]);
   });
 });

@@ -124,12 +124,6 @@ export class Servers {
       cpSync(path.join(this.#cluster, host), this.folderOf(host), { recursive: true });
   }
 
-  /** Kills the machines and applications, so that the next `init` sets up another mesh. */
-  async discard(): Promise<void> {
-    await this.kill(...this.network.processNames.filter((name) => name !== NAME_SERVER));
-    rmSync(this.#cluster, { recursive: true });
-  }
-
   /** Gives the machine an empty disk with a copy of its folder. */
   provision(host: string, settings: Record<string, unknown> = {}): void {
     rmSync(this.folderOf(host), { recursive: true, force: true });
