@@ -1,3 +1,4 @@
+import { PassThrough } from "node:stream";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger, type Logger } from "../../../../src/platform/telemetry/logger.js";
 
@@ -36,4 +37,13 @@ test("lines that differ in a field, and a task's output, are all written", () =>
   }
 
   expect(lines).toHaveLength(100);
+});
+
+test("the pretty format writes text instead of JSON", async () => {
+  const stream = new PassThrough({ encoding: "utf8" });
+  const logger = createLogger({ log: { level: "info", format: "pretty" }, stream });
+
+  logger.warn("cannot connect");
+
+  await expect.poll(() => String(stream.read())).toMatch(/^\[[\d:.]+\] .*WARN.*cannot connect/);
 });
