@@ -201,15 +201,19 @@ export function handlersOf(node) {
       return { pid: process.pid };
     },
 
-    /** Reports this attempt's `{percents}`, each once the file `<id>.<percent>` exists, and then fails. */
+    /** Reports each of `{percents}` and then fails. Each action waits for a file `<id>.<attempt>.<percent or "fail">`. */
     progressing: async (/** @type {Task} */ task, /** @type {Context} */ context) => {
-      const { percents } = /** @type {{ percents: number[][] }} */ (task.data);
-      record("started", task, context);
-      for (const percent of percents[task.attempt - 1] ?? []) {
-        while (!existsSync(join(journalFolder(), `${task.id}.${percent}`)))
+      const { percents } = /** @type {{ percents: number[] }} */ (task.data);
+      const permission = async (/** @type {number | "fail"} */ action) => {
+        while (!existsSync(join(journalFolder(), `${task.id}.${task.attempt}.${action}`)))
           await delay(RUNNING_EVENT_MS, undefined, { signal: context.signal });
+      };
+      record("started", task, context);
+      for (const percent of percents) {
+        await permission(percent);
         context.progress(percent);
       }
+      await permission("fail");
       throw new Error(`attempt ${String(task.attempt)} fails on purpose`);
     },
 

@@ -247,29 +247,24 @@ describe("a task with dependencies", () => {
 
 describe("progress", () => {
   test("is shown as the handler reports it, and resets with each attempt", async () => {
-    const percents = [
-      [10, 42, 90],
-      [5, 7],
-    ];
+    const percents = [10, 42];
     const { id } = await submit({ type: "progressing", data: { percents }, maxAttempts: 2 });
     const progress = async () => (await mesh.http.task(id)).progress;
-    const report = (percent: number) =>
-      writeFileSync(path.join(mesh.journal.folder, `${id}.${percent}`), "");
-    const expectShown = (percent: number) => {
-      report(percent);
-      return waitFor(`the progress is ${percent}`, async () => (await progress()) === percent);
-    };
 
-    await expectShown(10);
-    await expectShown(42);
-    report(90);
-    await waitFor("the second attempt has started", () => startCount(id) === 2);
-    expect(await progress()).toBeNull();
-    await expectShown(5);
-    report(7);
+    for (const attempt of [1, 2]) {
+      const permit = (action: number | "fail") =>
+        writeFileSync(path.join(mesh.journal.folder, `${id}.${attempt}.${action}`), "");
+      await waitFor(`attempt ${attempt} has started`, () => startCount(id) === attempt);
+      expect(await progress()).toBeNull();
+      for (const percent of percents) {
+        permit(percent);
+        await waitFor(`the progress is ${percent}`, async () => (await progress()) === percent);
+      }
+      permit("fail");
+    }
 
-    expect(await mesh.http.waitUntilFinished(id)).toMatchObject({ status: "dead", attempts: 2 });
-    await waitFor("the last progress is kept", async () => (await progress()) === 7);
+    const finished = await mesh.http.waitUntilFinished(id);
+    expect(finished).toMatchObject({ status: "dead", attempts: 2, progress: 42 });
   });
 });
 
