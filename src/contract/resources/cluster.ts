@@ -65,7 +65,7 @@ export const WORKER = table<wire.Worker>()({
     .example(["process", "sleep"]),
   host: text.example("box"),
   pid: count.example(4711),
-  version: text.example("0.6.0"),
+  version: text.example("0.7.0"),
   relativeServiceTime: number.describe(
     "Its run time relative to the median node, for the same task types.",
   ),
