@@ -10,7 +10,7 @@ test(
   "Asynq runs submitted tasks and reports their completions",
   { timeout: BUILD_TIMEOUT_MS },
   async (context) => {
-    // Do not download missing modules or toolchains. `.ci/run` does that.
+    // Do not download missing modules or toolchains. `.ci/release` does that.
     vi.stubEnv("GOPROXY", "off");
     vi.stubEnv("GOTOOLCHAIN", "local");
     onTestFinished(() => void vi.unstubAllEnvs());

@@ -16,7 +16,7 @@ const buf = path.join(packageRoot, "node_modules/.bin/buf");
 /** Go also has to compile the protobuf generator and gRPC. */
 const BUILD_TIMEOUT_MS = 600_000;
 
-// Do not download missing modules or toolchains. `.ci/run` does that.
+// Do not download missing modules or toolchains. `.ci/release` does that.
 const runInExample = (...command: string[]) =>
   runProgram("env", ["-C", example, "GOPROXY=off", "GOTOOLCHAIN=local", ...command]);
 

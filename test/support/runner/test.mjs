@@ -73,9 +73,11 @@ try {
   await setup();
   const redisServer = await provideRedis();
   const args = process.argv.slice(2);
-  const isFullRun = args.length === 0;
-  const checks = isFullRun ? [...CHECKS, ...(await luaChecks()), ...(await releaseChecks())] : [];
-  const isQuick = isFullRun && process.env["TASKMESH_ALL_TESTS"] !== "true";
+  // A shard is a part of a full run, so it too must skip no test without a reason.
+  const isFullRun = args.every((arg) => arg.startsWith("--shard="));
+  const hasChecks = args.length === 0;
+  const checks = hasChecks ? [...CHECKS, ...(await luaChecks()), ...(await releaseChecks())] : [];
+  const isQuick = hasChecks && process.env["TASKMESH_ALL_TESTS"] !== "true";
   const tests = runTests(isQuick ? QUICK_TESTS : args, redisServer, isFullRun);
   // The checks have no timeouts, so they can use the CPU time that the tests leave. They inherit this priority.
   setPriority(constants.priority.PRIORITY_LOW);

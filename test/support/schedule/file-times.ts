@@ -27,6 +27,11 @@ export function timesOf(file: string): FileTimes {
   );
 }
 
+export function totalSecondsOf(file: string): number {
+  const [cpuSeconds, waitSeconds] = timesOf(file);
+  return cpuSeconds + waitSeconds;
+}
+
 /** Samples a worker and its descendants, on Linux. The returned function stores the file's times. */
 export function recordTimes(file: string, workerPid: number): () => void {
   // The highest figure of each process is kept, because a killed process passes nothing to its parent.

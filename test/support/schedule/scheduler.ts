@@ -13,7 +13,8 @@ import {
   type WorkerRequest,
   type WorkerResponse,
 } from "vitest/node";
-import { recordTimes, timesOf } from "./file-times.js";
+import { recordTimes, timesOf, totalSecondsOf } from "./file-times.js";
+import { divideIntoShards } from "./shards.js";
 
 /** Limits on the stored CPU use of the running files, per core: for starting a long file, and a short one. */
 const MAX_LOAD = { long: 0.7, short: 1.2 };
@@ -25,10 +26,7 @@ const CHECK_INTERVAL_MS = 250;
 const MIN_IDLE_CORES = 0.5;
 const POOL_NAME = "scheduled";
 
-function secondsOf({ moduleId }: TestSpecification): number {
-  const [cpuSeconds, waitSeconds] = timesOf(moduleId);
-  return cpuSeconds + waitSeconds;
-}
+const secondsOf = (file: TestSpecification): number => totalSecondsOf(file.moduleId);
 
 const coresOf = (file: TestSpecification): number => timesOf(file.moduleId)[0] / secondsOf(file);
 
@@ -46,6 +44,15 @@ const schedule: Schedule = (shared.testSchedule ??= { files: [], waiting: [], ru
 
 export class LongestFirst extends BaseSequencer {
   readonly idleWatch = watchIdleCores((idleForMs) => startNext("short", idleForMs));
+
+  override shard(files: TestSpecification[]): Promise<TestSpecification[]> {
+    const { index = 1, count = 1 } = this.ctx.config.shard ?? {};
+    const shards = divideIntoShards(
+      files.map(({ moduleId }) => moduleId),
+      count,
+    );
+    return Promise.resolve(files.filter(({ moduleId }) => shards[index - 1]?.includes(moduleId)));
+  }
 
   /** Isolated files come last, because each would otherwise end a worker that has loaded its modules. */
   override sort(files: TestSpecification[]): Promise<TestSpecification[]> {

@@ -1,8 +1,9 @@
-// Tests that the tiers cover every test and source folder, and that their stored times fit the budgets.
+// Tests that the tiers cover every test and source folder, and that their stored times fit the gate's budget.
 import { readdirSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";
-import { timesOf } from "../../support/schedule/file-times.js";
+import { timesOf, totalSecondsOf } from "../../support/schedule/file-times.js";
+import { divideIntoShards } from "../../support/schedule/shards.js";
 import {
   affectedBy,
   filesOfTier,
@@ -17,16 +18,21 @@ const STATIC_CHECKS_CPU_SECONDS = 150;
 const groups = Object.values(LONG_GROUPS);
 const testPaths = [...GATE, ...groups.flatMap(({ tests }) => tests)];
 const sourcePaths = groups.flatMap(({ sources }) => sources);
+const sum = (numbers: number[]): number => numbers.reduce((total, one) => total + one, 0);
 
-test.each([
-  ["the gate", 3_300, "gate"],
-  // Two cores provide 10,800 in the 90 minutes after which CI stops the run. The rest is for setup and idle time.
-  ["a release's run", 9_500, undefined],
-])("%s needs at most %i CPU-seconds", (_, budget, tier) => {
-  const seconds = filesOfTier(tier).map((file) => timesOf(path.join(ROOT, file))[0]);
-  expect(seconds.reduce((sum, one) => sum + one, STATIC_CHECKS_CPU_SECONDS)).toBeLessThanOrEqual(
-    budget,
-  );
+test("the gate needs at most 3,300 CPU-seconds", () => {
+  const seconds = filesOfTier("gate").map((file) => timesOf(path.join(ROOT, file))[0]);
+  expect(STATIC_CHECKS_CPU_SECONDS + sum(seconds)).toBeLessThanOrEqual(3_300);
+});
+
+test("shards contain every file once, in any order of discovery, and have similar times", () => {
+  const files = TEST_FILES.map((file) => path.join(ROOT, file));
+  const shards = divideIntoShards(files, 4);
+  const seconds = shards.map((shard) => sum(shard.map(totalSecondsOf)));
+
+  expect(shards.flat().sort()).toEqual(files.toSorted());
+  expect(divideIntoShards(files.toReversed(), 4)).toEqual(shards);
+  expect(Math.max(...seconds) / Math.min(...seconds)).toBeLessThan(1.05);
 });
 
 test("every test file is in the gate or a long group", () => {
