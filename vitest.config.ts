@@ -53,6 +53,7 @@ const ALONE: Record<string, string[]> = {
   // Three whole machines need both cores at times, and would starve the mesh of another file.
   "test/e2e/deploy/servers/growth.test.ts": [],
   "test/e2e/compatibility/application-upgrade.test.ts": [],
+  "test/e2e/compatibility/stored-init.test.ts": [],
   "test/e2e/deploy/servers/servers.test.ts": ["test/simulation/**/*.test.ts"],
   "test/e2e/deploy/production/machines.test.ts": ["test/e2e/lab/check.test.ts"],
   "test/e2e/deploy/production/pods.test.ts": [

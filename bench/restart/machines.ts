@@ -45,8 +45,8 @@ export class Machines {
     this.#cli = path.join(checkout, CLI);
   }
 
-  async init(): Promise<void> {
-    const args = [this.#cli, "init", ...this.#hosts, "--out", this.#folder];
+  async init(...flags: string[]): Promise<void> {
+    const args = [this.#cli, "init", ...this.#hosts, "--out", this.#folder, ...flags];
     await promisify(execFile)(process.execPath, args, { env: plainEnvironment() });
   }
 

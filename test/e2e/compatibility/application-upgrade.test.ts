@@ -25,11 +25,8 @@ import {
   WAITING_STATES,
 } from "./shop-outcomes.js";
 
-/** The rows of the changelog that apply to the application. */
-const REWRITES: Rewrite[] = [
-  { file: "worker.mjs", from: '"receipt", id))', to: '"receipt", id), { undo: "none" })' },
-  { file: "tasks.py", from: 'step("receipt"', to: 'step(Step("receipt", undo="none")' },
-];
+/** The changelog's rewrites since the latest release that apply to the application. */
+const REWRITES: Rewrite[] = [];
 
 const python = new PythonPackage();
 
@@ -97,13 +94,6 @@ test.skipIf(!hasHistory)(
     for (const id of idsOf("dead")) await client.retry(id);
     for (const id of [...idsOf("approved"), ...idsOf("trial")])
       await client.sendEvent(id, "approval", true);
-    // The only program that cannot work as before: its rollback passes a step without an undo.
-    for (const id of idsOf("rejected")) {
-      await client.sendEvent(id, "approval", false);
-      await expect
-        .poll(async () => (await client.get(id)).error?.message, WAIT)
-        .toMatch(/"receipt".*declare its undo, "none"/);
-    }
     await expect
       .poll(() => Object.keys(unexpectedEffects(folder)).sort(), WAIT)
       .toEqual(["js rejected", "js withdrawn", "py rejected", "py withdrawn"]);
@@ -111,7 +101,7 @@ test.skipIf(!hasHistory)(
     const rewritten = deploy(current, REWRITES);
     rewritten.startNativeWorkers();
     await unchanged.stopWorkers();
-    for (const id of idsOf("rejected")) await client.retry(id);
+    for (const id of idsOf("rejected")) await client.sendEvent(id, "approval", false);
     for (const id of idsOf("withdrawn")) await client.cancel(id);
     await expect.poll(() => unexpectedEffects(folder), WAIT).toEqual({});
     await expect

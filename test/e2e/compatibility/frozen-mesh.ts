@@ -1,18 +1,20 @@
 // Opens the checked-in data of a release with this build.
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
 import { decode } from "@msgpack/msgpack";
 import { extract, list } from "tar";
 import { onTestFinished } from "vitest";
 import { buildCli, packageRoot, plainEnvironment } from "../../support/built-cli.js";
+import { frozenFile } from "./frozen-files.js";
 import { MixedMesh } from "./mixed-mesh.js";
 import { shiftClock } from "./shifted-clock.mjs";
+import type { StoredBilling } from "./stored-billing.js";
 import type { StoredJobs } from "./stored-jobs.js";
+import type { StoredLimits } from "./stored-limits.js";
 import type { StoredMessage } from "./stored-messages.js";
 import type { StoredTasks } from "./stored-tasks.js";
-import type { StoredTokens } from "./stored-tokens.js";
+import type { StoredSessions, StoredTokens } from "./stored-tokens.js";
 import type { StoredWorkflows } from "./stored-workflows.js";
 import type { SuspendedHandler } from "./suspended-handlers.js";
 
@@ -23,6 +25,9 @@ export interface Phase {
   readonly workflows?: StoredWorkflows;
   readonly jobs?: StoredJobs;
   readonly messages?: readonly StoredMessage[];
+  readonly limits?: StoredLimits;
+  readonly sessions?: StoredSessions;
+  readonly billing?: StoredBilling;
 }
 
 /** The file expected.json of an archive. */
@@ -46,27 +51,18 @@ export const FILES = { contents: "expected.json", redis: "redis.msgpack", backup
 const DOWNTIME_MS = 60_000;
 const CLOCK_PRELOAD = new URL("shifted-clock.mjs", import.meta.url).href;
 
-export const archiveOf = (formatVersion: number): string =>
-  fileURLToPath(new URL(`frozen/format-${formatVersion}.tar.br`, import.meta.url));
-
-/**
- * Starts a mesh that lasts until the end of the test. So that the data never ages, this process and the mesh's
- * Node.js processes run on a clock that starts a minute after the release stopped.
- */
+/** Starts a mesh that lasts until the end of the test. */
 export async function openFrozen(
   formatVersion: number,
   source: Source = "disks and Redis",
 ): Promise<{ mesh: MixedMesh; contents: Contents }> {
   buildCli();
-  const file = archiveOf(formatVersion);
+  const file = frozenFile("mesh", formatVersion);
   const contents = await readContents(file);
   const hasDisks = source === "disks and Redis" || source === "disks";
   const mesh = await MixedMesh.create(hasDisks ? contents.nodeIds : ["n1"]);
-  const offsetMs = contents.frozenAtMs + DOWNTIME_MS - Date.now();
-  onTestFinished(shiftClock(offsetMs));
+  resumeClock(mesh, contents.frozenAtMs);
   onTestFinished(() => mesh.close());
-  mesh.env["CLOCK_OFFSET_MS"] = String(offsetMs);
-  mesh.env["NODE_OPTIONS"] = `${plainEnvironment()["NODE_OPTIONS"]} --import ${CLOCK_PRELOAD}`;
   mesh.env["TASKMESH_TOKEN"] = contents.adminToken;
   mesh.configure(contents.settings);
 
@@ -77,6 +73,17 @@ export async function openFrozen(
   if (source === "backup") await restoreBackup(mesh);
   await mesh.startAll(packageRoot);
   return { mesh, contents };
+}
+
+/**
+ * So that frozen data never ages, this process and the mesh's Node.js processes run on a clock that starts a minute
+ * after the release stopped. It lasts until the end of the test.
+ */
+export function resumeClock(mesh: MixedMesh, frozenAtMs: number): void {
+  const offsetMs = frozenAtMs + DOWNTIME_MS - Date.now();
+  onTestFinished(shiftClock(offsetMs));
+  mesh.env["CLOCK_OFFSET_MS"] = String(offsetMs);
+  mesh.env["NODE_OPTIONS"] = `${plainEnvironment()["NODE_OPTIONS"]} --import ${CLOCK_PRELOAD}`;
 }
 
 async function readContents(file: string): Promise<Contents> {

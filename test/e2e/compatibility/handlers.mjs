@@ -4,6 +4,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import * as sdk from "taskmesh/worker";
 
 const DAY_MS = 86_400_000;
+/** Outlasts the 80 s until the release stops, but expires before this build opens the data, 60 s later. */
+const BACKOFF_MS = 110_000;
 const build = String(process.argv[2]);
 const work = () => build;
 
@@ -46,6 +48,30 @@ const HANDLERS = {
     await ctx.waitForEvent("upgraded");
     throw new Error("out of stock");
   },
+  async rolls_back_past_step(ctx) {
+    await ctx.step("charge", work, { undo: work });
+    await ctx.step("receipt", work, { undo: "none" });
+    await ctx.waitForEvent("upgraded");
+    throw new Error("out of stock");
+  },
+  final_step: async (ctx) => [
+    await ctx.step("charge", work, { undo: work }),
+    await ctx.step("ship", work, { final: true }),
+  ],
+  async clock(ctx) {
+    const now = await ctx.now();
+    await ctx.sleepUntil("soon", new Date(now.getTime() + 10));
+    return now.getTime() === (await ctx.step("first reading", () => now.getTime()));
+  },
+  patch: (ctx) => ctx.step(ctx.patched("renamed") ? "new name" : "old name", work),
+  step_backoff: (ctx) =>
+    ctx.step("card", charge, { maxAttempts: 2, backoff: { type: "fixed", delayMs: BACKOFF_MS } }),
+  open_list: (ctx) =>
+    ctx.each("parcels", ["a", "b", "c"], { key: String, concurrency: 2 }, async (item) => {
+      const packed = await ctx.step("pack", work);
+      await ctx.invoke("process", item, { queue: "paused" });
+      return `${item} ${packed} ${await ctx.step("notify", work)}`;
+    }),
   async fallback_step(ctx) {
     try {
       return await ctx.step("card", charge);

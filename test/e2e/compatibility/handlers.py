@@ -3,12 +3,15 @@
 import asyncio
 import os
 import time
+from datetime import timedelta
 from typing import Any
 
 import taskmesh
 from taskmesh import App, CurrentTask, current_task
 
 DAY_S = 86_400
+#: See BACKOFF_MS in handlers.mjs.
+BACKOFF_S = 110
 BUILD = os.environ["BUILD"]
 
 app = App()
@@ -63,6 +66,44 @@ async def rolls_back(ctx: CurrentTask) -> object:
     await ctx.astep(taskmesh.Step("charge", undo=refund), work)
     await ctx.await_for_event("upgraded")
     raise DeclinedError("out of stock")
+
+
+async def rolls_back_past_step(ctx: CurrentTask) -> object:
+    await ctx.astep(taskmesh.Step("charge", undo=refund), work)
+    await ctx.astep(taskmesh.Step("receipt", undo="none"), work)
+    await ctx.await_for_event("upgraded")
+    raise DeclinedError("out of stock")
+
+
+async def final_step(ctx: CurrentTask) -> object:
+    return [
+        await ctx.astep(taskmesh.Step("charge", undo=refund), work),
+        await ctx.astep(taskmesh.Step("ship", final=True), work),
+    ]
+
+
+async def clock(ctx: CurrentTask) -> object:
+    now = await ctx.anow()
+    await ctx.asleep_until("soon", now + timedelta(milliseconds=10))
+    return now.isoformat() == await ctx.astep("first reading", now.isoformat)
+
+
+async def patch(ctx: CurrentTask) -> object:
+    return await ctx.astep("new name" if ctx.patched("renamed") else "old name", work)
+
+
+async def step_backoff(ctx: CurrentTask) -> object:
+    step = taskmesh.Step("card", max_attempts=2, backoff=taskmesh.Backoff(BACKOFF_S, "fixed"))
+    return await ctx.astep(step, charge)
+
+
+async def open_list(ctx: CurrentTask) -> object:
+    async def send(item: str) -> str:
+        packed = await ctx.astep("pack", work)
+        await child.with_options(queue="paused").ainvoke(item)
+        return f"{item} {packed} {await ctx.astep('notify', work)}"
+
+    return await ctx.aeach("parcels", ["a", "b", "c"], send, key=str, concurrency=2)
 
 
 async def retry_helper(ctx: CurrentTask) -> object:

@@ -1,14 +1,15 @@
 // Workflows that a release leaves in the middle of a step, a rollback or a retry. histories.ts drives them.
 // Each effect is appended to effects.jsonl, with its idempotency key and this program's argument, the name of its build.
 import { appendFileSync, readFileSync } from "node:fs";
-import { createWorker, workflow } from "taskmesh/worker";
+import * as sdk from "taskmesh/worker";
 
 /** @typedef {import("taskmesh/worker").HandlerContext} Context */
 
+const { createWorker, workflow } = sdk;
 const DAY_MS = 86_400_000;
 const build = String(process.argv[2]);
-// Earlier releases accept only a function.
-const NO_UNDO = build === "current" ? { undo: /** @type {const} */ ("none") } : {};
+// The releases before stopped tasks accept only a function.
+const NO_UNDO = "TaskStoppedError" in sdk ? { undo: /** @type {const} */ ("none") } : {};
 
 /**
  * @param {string} task

@@ -13,8 +13,8 @@ from taskmesh import App, CurrentTask, Step, current_task
 DAY_S = 86_400
 BUILD = os.environ["BUILD"]
 EFFECTS = Path("effects.jsonl")
-#: Earlier releases accept only a function.
-NO_UNDO: dict[str, Any] = {"undo": "none"} if BUILD == "current" else {}
+#: The releases before stopped tasks accept only a function.
+NO_UNDO: dict[str, Any] = {"undo": "none"} if hasattr(taskmesh, "TaskStoppedError") else {}
 
 app = App()
 

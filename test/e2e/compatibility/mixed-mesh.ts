@@ -1,14 +1,17 @@
 // Runs nodes, a gateway and applications as separate processes, each from a build that the test chooses.
 import { type ChildProcess, spawn } from "node:child_process";
-import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import {
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import {
-  packageRoot,
-  type ProcessResult,
-  waitForExit,
-  plainEnvironment,
-} from "../../support/built-cli.js";
+import { type ProcessResult, waitForExit, plainEnvironment } from "../../support/built-cli.js";
 import { freePorts } from "../../support/free-ports.js";
 import { MeshHttp } from "../../support/mesh-http.js";
 import { RedisServer } from "../../support/redis-server.js";
@@ -132,8 +135,7 @@ export class MixedMesh {
   }
 
   #startCli(name: string, build: string, args: readonly string[]): StartedProcess {
-    // Earlier releases run the example handlers by default, and the first ones reject this variable.
-    const env = build === packageRoot ? { TASKMESH_WORKER_BUILTIN_TYPES: "true" } : {};
+    const env = hasBuiltinTypesSetting(build) ? { TASKMESH_WORKER_BUILTIN_TYPES: "true" } : {};
     return this.start(
       name,
       process.execPath,
@@ -141,4 +143,10 @@ export class MixedMesh {
       env,
     );
   }
+}
+
+/** The first releases always run the example handlers, and reject this setting. */
+function hasBuiltinTypesSetting(build: string): boolean {
+  const schema = readFileSync(path.join(build, "docs/cluster.config.schema.json"), "utf8");
+  return schema.includes('"builtinTypes"');
 }

@@ -11,6 +11,7 @@ import {
   buildRelease,
   hasHistory,
   LATEST_RELEASE,
+  RELEASE_WITH_OLD_STEPS,
   RELEASES,
 } from "./releases.js";
 import { startWorker } from "./stored-workflows.js";
@@ -46,14 +47,17 @@ describe.skipIf(!hasHistory)("with the git history", { timeout: 2 * BUILD_TIMEOU
     },
   );
 
-  test("the previous release's workers run workflows on this build's mesh, and hand them over", async () => {
-    const mesh = await startMesh(packageRoot);
-    const histories = await recordHistories(mesh, LATEST_RELEASE);
-    await expectHistoriesToFinish(mesh, histories, LATEST_RELEASE, python.interpreter);
-  });
+  test.each([RELEASE_WITH_OLD_STEPS, LATEST_RELEASE])(
+    "the workers of format $formatVersion run workflows on this build's mesh, and hand them over",
+    async (release) => {
+      const mesh = await startMesh(packageRoot);
+      const histories = await recordHistories(mesh, release);
+      await expectHistoriesToFinish(mesh, histories, release, python.interpreter);
+    },
+  );
 
   test("a task that cannot be converted is listed before the upgrade, and stops after it", async () => {
-    const oldBuild = await buildRelease(LATEST_RELEASE);
+    const oldBuild = await buildRelease(RELEASE_WITH_OLD_STEPS);
     const mesh = await startMesh(oldBuild);
     const { http } = mesh;
     const check = () =>
@@ -119,8 +123,8 @@ describe.skipIf(!hasHistory)("with the git history", { timeout: 2 * BUILD_TIMEOU
     });
   });
 
-  test("a worker of this build waits for the upgrade, and the previous release then leaves its task alone", async () => {
-    const oldBuild = await buildRelease(LATEST_RELEASE);
+  test("a worker of this build waits for the upgrade, and a worker of 0.6.0 then leaves its task alone", async () => {
+    const oldBuild = await buildRelease(RELEASE_WITH_OLD_STEPS);
     const mesh = await startMesh(oldBuild);
     const { http } = mesh;
     const attemptsOf = async (id: string): Promise<number> => (await http.task(id)).history.length;

@@ -1,11 +1,11 @@
-// Has each release run the handlers of this directory, and stores their step records for the converter's unit test.
+// Has each release up to 0.6.0 run the handlers of this directory, and stores their step records for the converter's unit test.
 import { writeFileSync } from "node:fs";
 import { RedisKeys } from "../../../src/queue/redis/keys.js";
 import { Keyspace } from "../../../src/queue/redis/keyspace.js";
 import { readOldRecords } from "../../../src/queue/redis/old-steps-check.js";
 import { recordHistories, SINCE } from "./histories.js";
 import { MixedMesh } from "./mixed-mesh.js";
-import { buildRelease, type Release, RELEASES } from "./releases.js";
+import { buildRelease, type Release, RELEASE_WITH_OLD_STEPS, RELEASES } from "./releases.js";
 import { suspendHandlers } from "./suspended-handlers.js";
 
 const FIXTURE = new URL("../../unit/queue/old-steps.jsonl", import.meta.url);
@@ -47,6 +47,10 @@ async function record(release: Release): Promise<void> {
   }
 }
 
-for (const release of RELEASES.toReversed())
-  if (release.formatVersion >= FIRST_FORMAT_WITH_STEPS) await record(release);
+const withOldSteps = RELEASES.filter(
+  ({ formatVersion }) =>
+    formatVersion >= FIRST_FORMAT_WITH_STEPS &&
+    formatVersion <= RELEASE_WITH_OLD_STEPS.formatVersion,
+);
+for (const release of withOldSteps.toReversed()) await record(release);
 writeFileSync(FIXTURE, `${[...lines.values()].join("\n")}\n`);

@@ -21,6 +21,9 @@ export const RELEASES = JSON.parse(
 /** The only release that can run alongside this build. */
 export const LATEST_RELEASE = RELEASES.at(-1) as Release;
 
+/** 0.6.0, the last release whose workers record steps with the old protocol. */
+export const RELEASE_WITH_OLD_STEPS = RELEASES.find((one) => one.formatVersion === 8) as Release;
+
 /** False in a shallow clone or a source archive. */
 export const hasHistory =
   spawnSync("git", ["cat-file", "-e", LATEST_RELEASE.commit], { cwd: packageRoot }).status === 0;

@@ -35,9 +35,7 @@ test.skipIf(!hasHistory)(
     });
     await mesh.startAll(oldBuild);
     const producers = startApplications(mesh, oldBuild, python);
-    // The last application has this build's worker, whose steps wait for the new version.
-    const expectProgress = (working = producers.slice(0, -1)) =>
-      Promise.all(working.map((one) => expectProgressOf(one, http)));
+    const expectProgress = () => Promise.all(producers.map((one) => expectProgressOf(one, http)));
     const transferLeadershipTo = (id: string) =>
       waitFor(`${id} leads`, async () => {
         await http.call("POST", "/cluster/transfer", { to: id });
@@ -64,7 +62,7 @@ test.skipIf(!hasHistory)(
       () => http.supportsVersion(SUPPORTED_VERSION),
       WAIT_TIMEOUT_MS,
     );
-    await expectProgress(producers);
+    await expectProgress();
 
     // The release's CLI keeps the settings that it does not change.
     const { perKey } = await http.expectOk<{ perKey: object }>("PUT", "/queues/keyed", {

@@ -2,16 +2,22 @@
 // The archives have a job with the ID "failed", which the latest BullMQ does not let an application add.
 import * as bullmq from "bullmq-older";
 import { describe, expect, onTestFinished, test } from "vitest";
+import { hasPostgres } from "../../../bench/systems/postgres.js";
 import * as backend from "../../../src/sdk/bullmq/index.js";
 import { packageRoot } from "../../support/built-cli.js";
 import { PythonPackage } from "../languages/python-package.js";
 import { Application } from "./bullmq-application.js";
+import { PARTS } from "./frozen-files.js";
 import { openFrozen, type Source } from "./frozen-mesh.js";
 import type { Release } from "./releases.js";
+import { expectBillingToContinue } from "./stored-billing.js";
+import { expectSameSettings } from "./stored-config.js";
 import { expectJobsToContinue, expectSameJobs } from "./stored-jobs.js";
+import { expectLimitsToApply } from "./stored-limits.js";
 import { expectMessagesToRun } from "./stored-messages.js";
+import { expectRowsToBecomeTasks } from "./stored-outbox.js";
 import { expectTasksToContinue } from "./stored-tasks.js";
-import { expectTokensToApply } from "./stored-tokens.js";
+import { expectSessionsToApply, expectTokensToApply } from "./stored-tokens.js";
 import {
   expectShortSleepFinished,
   expectWorkflowsToContinue,
@@ -28,6 +34,14 @@ export function storedDataTests(releases: readonly Release[]): void {
 
     test("opens from snapshots and logs with an empty Redis", () =>
       expectWhole(formatVersion, "disks"));
+
+    test("has config files that keep their settings", () => expectSameSettings(formatVersion));
+
+    if (formatVersion >= PARTS.outbox.sinceFormat)
+      test.skipIf(!hasPostgres())(
+        "has outbox rows that become the same tasks (needs PostgreSQL)",
+        () => expectRowsToBecomeTasks(formatVersion),
+      );
 
     // Format 1 had no recovery.
     if (formatVersion === 1) return;
@@ -47,21 +61,26 @@ async function expectWhole(formatVersion: number, source: Source, python?: strin
   onTestFinished(() => application.close());
   // Before format 5, snapshots did not hold completed tasks: only Redis did.
   const lacksCompleted = formatVersion < 5 && (source === "disks" || source === "backup");
+  const keepsRedis = source === "disks and Redis";
 
   for (const [route, response] of Object.entries(responses)) {
     if (lacksCompleted && route === `/tasks/${snapshot.tasks.ids.completed}`) continue;
     await expect.poll(() => http.expectOk("GET", route)).toMatchObject(response);
   }
   for (const { jobs } of lacksCompleted ? [log] : [snapshot, log])
-    if (jobs !== undefined) await expectSameJobs(application, jobs, source === "disks and Redis");
+    if (jobs !== undefined) await expectSameJobs(application, jobs, keepsRedis);
 
   if (shortSleepId !== undefined) await startWorker(mesh, packageRoot, "current");
   await http.expectOk("POST", "/queues/paused/resume");
-  for (const { tasks, tokens, workflows } of [snapshot, log]) {
+  for (const { tasks, tokens, workflows, limits, sessions } of [snapshot, log]) {
     await expectTasksToContinue(mesh, tasks);
     if (tokens !== undefined) await expectTokensToApply(mesh, tokens);
     if (workflows !== undefined) await expectWorkflowsToContinue(mesh, workflows);
+    if (limits !== undefined) await expectLimitsToApply(mesh, limits);
+    if (sessions !== undefined) await expectSessionsToApply(mesh, sessions);
   }
+  const billing = [snapshot, log].flatMap((phase) => phase.billing ?? []);
+  if (billing.length > 0) await expectBillingToContinue(mesh, billing, keepsRedis);
   if (shortSleepId !== undefined)
     expectShortSleepFinished(await http.waitUntilFinished(shortSleepId));
 

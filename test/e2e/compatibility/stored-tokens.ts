@@ -1,4 +1,4 @@
-// Access tokens: a scoped one that expires, and a revoked one.
+// Access tokens and the dashboard's sessions, some valid and some ended.
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { expect } from "vitest";
@@ -9,6 +9,14 @@ export const TOKEN_FILES = { tokensFile: "tokens.json", meshTokenFile: "mesh.tok
 export interface StoredTokens {
   readonly scoped: string;
   readonly revoked: string;
+}
+
+export interface StoredSessions {
+  /** A token with the role "monitor". */
+  readonly monitor: string;
+  /** The cookies of a session that is open, and of one that has logged out. */
+  readonly open: string;
+  readonly ended: string;
 }
 
 async function addToken(
@@ -52,4 +60,38 @@ export async function expectTokensToApply(
     await statusOf(scoped, "other"),
     await statusOf(revoked, "mail"),
   ]).toEqual([201, 403, 401]);
+}
+
+export async function writeSessions(
+  mesh: MixedMesh,
+  build: string,
+  name: string,
+): Promise<StoredSessions> {
+  const monitor = await addToken(mesh, build, `${name}-monitor`, "--role", "monitor");
+  const logIn = async (): Promise<string> => {
+    const { headers } = await callSession(mesh, "POST", "", { token: mesh.env["TASKMESH_TOKEN"] });
+    return headers.get("set-cookie")?.split(";")[0] ?? "";
+  };
+  const [open, ended] = [await logIn(), await logIn()];
+  expect((await callSession(mesh, "DELETE", ended)).status).toBe(200);
+  return { monitor, open, ended };
+}
+
+export async function expectSessionsToApply(
+  mesh: MixedMesh,
+  { monitor, open, ended }: StoredSessions,
+): Promise<void> {
+  const statusOf = async (route: string): Promise<number> => {
+    const headers = { authorization: `Bearer ${monitor}` };
+    return (await fetch(mesh.http.url + route, { headers })).status;
+  };
+  expect([await statusOf("/metrics"), await statusOf("/tasks")]).toEqual([200, 403]);
+  expect(await (await callSession(mesh, "GET", open)).json()).toMatchObject({ name: "admin" });
+  expect(await (await callSession(mesh, "GET", ended)).json()).toMatchObject({ name: null });
+}
+
+/** Calls as a browser does, without the admin token that `http` adds. */
+function callSession({ http }: MixedMesh, method: string, cookie: string, body?: object) {
+  const headers = { cookie, origin: http.url, "content-type": "application/json" };
+  return fetch(`${http.url}/session`, { method, headers, body: JSON.stringify(body) });
 }

@@ -72,8 +72,14 @@ export async function expectWorkflowsToContinue(
   expect((await http.task(stored.sleeper)).status).toBe("scheduled");
 }
 
-export async function startWorker(mesh: MixedMesh, build: string, name: string): Promise<void> {
-  const worker = mesh.startProgram("worker", build, "workflows.mjs", [name]);
+/** @param program a worker of this directory. The mesh knows the default one's process as "worker". */
+export async function startWorker(
+  mesh: MixedMesh,
+  build: string,
+  name: string,
+  program?: string,
+): Promise<void> {
+  const worker = mesh.startProgram(program ?? "worker", build, program ?? "workflows.mjs", [name]);
   await Promise.race([
     waitFor("the worker has started", () => worker.stdout.includes("started"), WAIT_TIMEOUT_MS),
     worker.end.then(({ stderr }) => expect.fail(stderr)),
@@ -102,7 +108,7 @@ export function expectShortSleepFinished({ result, createdAt, finishedAt }: Task
   );
 }
 
-async function submitAndAwaitSuspension(
+export async function submitAndAwaitSuspension(
   { http }: MixedMesh,
   task: Record<string, unknown>,
 ): Promise<string> {

@@ -14,6 +14,8 @@ interface Case {
   readonly children?: number;
   /** The first format whose release could replay it. */
   readonly sinceFormat?: number;
+  /** The last format whose release could suspend it. */
+  readonly untilFormat?: number;
   /** Stays in its first wait until the upgrade. The others reach the wait for the event "upgraded". */
   readonly isBlocked?: boolean;
 }
@@ -44,6 +46,18 @@ const WORKFLOW_CASES: readonly Case[] = [
     sinceFormat: 7,
   },
   { name: "rolls_back", sinceFormat: 7 },
+  { name: "rolls_back_past_step", sinceFormat: 9 },
+  { name: "final_step", outcome: ["released", "released"], sinceFormat: 9 },
+  { name: "clock", outcome: true, sinceFormat: 9 },
+  { name: "patch", outcome: "released", sinceFormat: 9 },
+  { name: "step_backoff", outcome: "current", isBlocked: true, sinceFormat: 9 },
+  {
+    name: "open_list",
+    outcome: ["a released current", "b released current", "c current current"],
+    children: 3,
+    isBlocked: true,
+    sinceFormat: 9,
+  },
 ].map((one) => ({ sinceFormat: 6, ...one }));
 /** These handlers break a rule of this build, so they stop with this in their error. */
 const STOPPED: Readonly<Record<string, string>> = {
@@ -51,7 +65,7 @@ const STOPPED: Readonly<Record<string, string>> = {
   "typescript timestamped_children": "key",
 };
 const TYPES = {
-  typescript: CASES,
+  typescript: CASES.map((one) => (one.name === "timer_wins" ? { ...one, untilFormat: 8 } : one)),
   python: CASES,
   declared: WORKFLOW_CASES,
   python_declared: WORKFLOW_CASES.filter(({ name }) => name !== "shared_names"),
@@ -89,7 +103,10 @@ export async function suspendHandlers(
   const suspendAll = async ([type, all]: [string, readonly Case[]]): Promise<
     SuspendedHandler[]
   > => {
-    const cases = all.filter(({ sinceFormat = 0 }) => sinceFormat <= release.formatVersion);
+    const cases = all.filter(
+      ({ sinceFormat = 0, untilFormat = Infinity }) =>
+        sinceFormat <= release.formatVersion && release.formatVersion <= untilFormat,
+    );
     const suspended = [];
     for (const one of cases) suspended.push(await suspend(type, one));
     return suspended;

@@ -45,7 +45,7 @@ const addWithKeys = (text) =>
 async function open() {
   await reports.pause();
   await addWithKeys("first");
-  await mail.add("flaky", data("failed"), { jobId: "failed" });
+  await mail.add("flaky", data("failed"), { jobId: "has-failed" });
   await mail.add("flaky", data("backoff"), { attempts: 2, backoff: 3_600_000 });
   for (const priority of [30, 10])
     await reports.add("send", data("prioritized", `priority ${priority}`), { priority });
@@ -75,7 +75,7 @@ async function close() {
   await addWithKeys("second");
   await reports.add("send", data("prioritized", "priority 20"), { priority: 20 });
   await reports.resume();
-  await (await mail.getJob("failed")).retry();
+  await (await mail.getJob("has-failed")).retry();
   for (const job of await mail.getDelayed()) if (!job.repeatJobKey) await job.promote();
 }
 

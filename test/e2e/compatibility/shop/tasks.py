@@ -72,7 +72,7 @@ def order(id: str) -> None:
     ctx = current_task()
     ctx.step(Step("reserve", undo=partial(call, id, "release")), call, id, "reserve")
     ctx.step(Step("charge", undo=partial(call, id, "refund")), call, id, "charge")
-    ctx.step("receipt", record, id, "receipt", id)
+    ctx.step(Step("receipt", undo="none"), record, id, "receipt", id)
     if ctx.wait_for_event("approval", timeout=timedelta(days=1)) is not True:
         raise NonRetryableError("the order was not approved")
     ctx.step(Step("ship", undo=partial(call, id, "recall")), call, id, "ship")

@@ -38,7 +38,7 @@ const handlers = {
     await ctx.step("charge", (step) => call("charge", step), {
       undo: (_, step) => call("refund", step),
     });
-    await ctx.step("receipt", () => record(id, "receipt", id));
+    await ctx.step("receipt", () => record(id, "receipt", id), { undo: "none" });
     const approved = await ctx.waitForEvent("approval", { timeoutMs: 86_400_000 });
     if (approved !== true) throw new NonRetryableError("the order was not approved");
     await ctx.step("ship", (step) => call("ship", step), {

@@ -28,7 +28,6 @@ const machines: Platform = {
     // The folders of release 0.4 have this setting.
     const settings = { "redis.announce": "names" };
     await servers.bootstrap(path.join(release, "src/bootstrap/taskmesh.mjs"), settings);
-    servers.journal.allowSteps(false);
     const file = path.join(servers.adminFolder, "../application/connection-string.txt");
     return readFileSync(file, "utf8").trim();
   },
@@ -39,7 +38,6 @@ const machines: Platform = {
       servers.start(host);
       await servers.waitUntilReady();
     }
-    servers.journal.allowSteps(true);
     expect(servers.hosts.map(filesOf)).toEqual(folders);
     // Released SDKs verify these names.
     const announced = async () => (await servers.sentinelState("n1")).ip;

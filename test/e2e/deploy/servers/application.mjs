@@ -1,7 +1,7 @@
 // A native and a BullMQ application on default settings, which record their calls in a journal.
 // Usage: application.mjs workflows INTERVAL_MS | plain INTERVAL_MS | flood COUNT
 import { randomUUID } from "node:crypto";
-import { appendFileSync, existsSync } from "node:fs";
+import { appendFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, setDefaultBackendFactory, Worker } from "bullmq";
 import { taskmeshBackend } from "taskmesh/bullmq";
@@ -26,8 +26,7 @@ function record(kind, event, { id, sentAtMs }, error) {
 async function serve(hasWorkflows, intervalMs) {
   const order = async ({ data, attempt }, ctx) => {
     if (hasWorkflows && attempt === 1) throw new Error("transient");
-    // This SDK's steps would wait until a mesh of the previous release has been upgraded.
-    if (hasWorkflows && !existsSync(`${process.env.JOURNAL}.without-steps`)) {
+    if (hasWorkflows) {
       await ctx.step("reserve", () => data.id);
       await ctx.sleep("pause", 100);
       await ctx.step("charge", () => data.id);

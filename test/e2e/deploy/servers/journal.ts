@@ -1,13 +1,5 @@
 // Reads the journal in which the applications record their calls and finished tasks.
-import {
-  closeSync,
-  existsSync,
-  fstatSync,
-  openSync,
-  readSync,
-  rmSync,
-  writeFileSync,
-} from "node:fs";
+import { closeSync, existsSync, fstatSync, openSync, readSync } from "node:fs";
 
 /** The applications, as the journal names them. */
 export const KINDS = ["native", "BullMQ", "Celery"] as const;
@@ -28,13 +20,6 @@ export class Journal {
   #readBytes = 0;
 
   constructor(readonly file: string) {}
-
-  /** The native application must make no steps on a mesh of the previous release. */
-  allowSteps(isAllowed: boolean): void {
-    const marker = `${this.file}.without-steps`;
-    if (isAllowed) rmSync(marker);
-    else writeFileSync(marker, "");
-  }
 
   /** The applications that have not finished any task that was submitted after the given time. */
   idleSince(sinceMs: number): Kind[] {
