@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import * as sdk from "taskmesh/worker";
 
 const DAY_MS = 86_400_000;
-/** Outlasts the 80 s until the release stops, but expires before this build opens the data, 60 s later. */
+/** Outlasts the release's wait for final suspensions, but expires before this build opens the data. */
 const BACKOFF_MS = 110_000;
 const build = String(process.argv[2]);
 const work = () => build;

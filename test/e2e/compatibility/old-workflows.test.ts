@@ -14,7 +14,7 @@ import {
   RELEASE_WITH_OLD_STEPS,
   RELEASES,
 } from "./releases.js";
-import { startWorker } from "./stored-workflows.js";
+import { startWorker, WORKFLOWS_PROGRAM } from "./stored-workflows.js";
 
 const python = new PythonPackage();
 
@@ -129,7 +129,7 @@ describe.skipIf(!hasHistory)("with the git history", { timeout: 2 * BUILD_TIMEOU
     const { http } = mesh;
     const attemptsOf = async (id: string): Promise<number> => (await http.task(id)).history.length;
     const changeWorker = async (build: string, name: string): Promise<void> => {
-      await mesh.stop("worker");
+      await mesh.stop(WORKFLOWS_PROGRAM);
       await startWorker(mesh, build, name);
     };
     await startWorker(mesh, oldBuild, "released");

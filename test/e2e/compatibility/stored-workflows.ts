@@ -7,6 +7,7 @@ import type { TaskView } from "../../support/mesh-http.js";
 import { waitFor } from "../../support/wait-for.js";
 import { type MixedMesh, WAIT_TIMEOUT_MS } from "./mixed-mesh.js";
 
+export const WORKFLOWS_PROGRAM = "workflows.mjs";
 const DAY_MS = 86_400_000;
 /** Outlasts the release's shutdown, but expires before this build opens the data. */
 const SHORT_SLEEP_MS = 5_000;
@@ -72,14 +73,14 @@ export async function expectWorkflowsToContinue(
   expect((await http.task(stored.sleeper)).status).toBe("scheduled");
 }
 
-/** @param program a worker of this directory. The mesh knows the default one's process as "worker". */
+/** @param program a worker of this directory, which also names its process */
 export async function startWorker(
   mesh: MixedMesh,
   build: string,
   name: string,
-  program?: string,
+  program = WORKFLOWS_PROGRAM,
 ): Promise<void> {
-  const worker = mesh.startProgram(program ?? "worker", build, program ?? "workflows.mjs", [name]);
+  const worker = mesh.startProgram(program, build, program, [name]);
   await Promise.race([
     waitFor("the worker has started", () => worker.stdout.includes("started"), WAIT_TIMEOUT_MS),
     worker.end.then(({ stderr }) => expect.fail(stderr)),
@@ -97,7 +98,7 @@ export function waitUntilSuspensionsAreFinal(): Promise<void> {
 /** Submits a short sleep and stops the release's worker, so that only this build can finish it. */
 export async function startShortSleep(mesh: MixedMesh): Promise<string> {
   const id = await submitAndAwaitSuspension(mesh, { type: "sleeper", data: SHORT_SLEEP_MS });
-  await mesh.stop("worker");
+  await mesh.stop(WORKFLOWS_PROGRAM);
   return id;
 }
 

@@ -36,8 +36,7 @@ export class PythonPackage {
 
   /** Call at the top level of a test file. */
   constructor() {
-    if (process.env["TASKMESH_TEST_WITHOUT_PYTHON"] === "true") this.#missing = "Python";
-    else beforeAll(() => this.#installOnce(), INSTALL_TIMEOUT_MS);
+    beforeAll(() => this.#installOnce(), INSTALL_TIMEOUT_MS);
   }
 
   skipIfMissing(context: TestContext): void {
