@@ -10,3 +10,10 @@ lint:
 breaking:
   use:
     - FILE
+    - FIELD_NO_DELETE_UNLESS_NUMBER_RESERVED
+    - ENUM_VALUE_NO_DELETE_UNLESS_NUMBER_RESERVED
+  # What only a retired release uses can be deleted, if its number is reserved.
+  except:
+    - FIELD_NO_DELETE
+    - ENUM_VALUE_NO_DELETE
+    - MESSAGE_NO_DELETE

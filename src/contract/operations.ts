@@ -78,8 +78,6 @@ export interface RpcRow extends OperationRow {
   readonly tryMs?: number;
   /** A call can read many records, so a node runs only a few at a time. */
   readonly scans?: true;
-  /** Release 0.6 does not know the call, so a client checks the mesh version first. */
-  readonly sinceVersion9?: true;
   /** Each message of this stream is a call of that operation, with its scoping and forwarding. */
   readonly carries?: UnaryName;
 }
@@ -109,9 +107,7 @@ const FULL_READ_TIMEOUT_MS = 600_000;
 
 const CHANGE = { right: "operate", runsOn: "leader", changes: true } as const;
 const SLOW_CHANGE = { ...CHANGE, tryMs: SLOW_ATTEMPT_TIMEOUT_MS } as const;
-/** A change that can wait for Redis, or for workers to return their tasks. */
-const SETTINGS_CHANGE = { ...SLOW_CHANGE, sinceVersion9: true } as const;
-const SETTINGS_READ = { right: "read", runsOn: "leader", sinceVersion9: true } as const;
+const LEADER_READ = { right: "read", runsOn: "leader" } as const;
 
 /** Operations that nodes serve, by RPC name. */
 export const RPCS = {
@@ -261,18 +257,18 @@ export const RPCS = {
   limitQueue: { route: "PUT /queues/:name", scope: "queue", ...CHANGE },
   pauseQueue: { route: "POST /queues/:name/pause", scope: "queue", ...CHANGE },
   resumeQueue: { route: "POST /queues/:name/resume", scope: "queue", ...CHANGE },
-  removeQueue: { route: "DELETE /queues/:name", scope: "queue", ...SETTINGS_CHANGE },
-  listKeys: { route: "GET /keys", scope: "custom", ...SETTINGS_READ },
-  getKey: { route: "GET /keys/:key", scope: "custom", ...SETTINGS_READ },
-  limitKey: { route: "PUT /keys/:key", scope: "custom", ...SETTINGS_CHANGE },
-  pauseKey: { route: "POST /keys/:key/pause", scope: "custom", ...SETTINGS_CHANGE },
-  resumeKey: { route: "POST /keys/:key/resume", scope: "custom", ...SETTINGS_CHANGE },
-  removeKey: { route: "DELETE /keys/:key", scope: "custom", ...SETTINGS_CHANGE },
-  listLimits: { route: "GET /limits", scope: "custom", ...SETTINGS_READ },
-  getLimit: { route: "GET /limits/:name", scope: "limit", ...SETTINGS_READ },
-  setLimit: { route: "PUT /limits/:name", scope: "limit", ...SETTINGS_CHANGE },
-  blockLimit: { route: "POST /limits/:name/block", scope: "limit", ...SETTINGS_CHANGE },
-  deleteLimit: { route: "DELETE /limits/:name", scope: "limit", ...SETTINGS_CHANGE },
+  removeQueue: { route: "DELETE /queues/:name", scope: "queue", ...SLOW_CHANGE },
+  listKeys: { route: "GET /keys", scope: "custom", ...LEADER_READ },
+  getKey: { route: "GET /keys/:key", scope: "custom", ...LEADER_READ },
+  limitKey: { route: "PUT /keys/:key", scope: "custom", ...SLOW_CHANGE },
+  pauseKey: { route: "POST /keys/:key/pause", scope: "custom", ...SLOW_CHANGE },
+  resumeKey: { route: "POST /keys/:key/resume", scope: "custom", ...SLOW_CHANGE },
+  removeKey: { route: "DELETE /keys/:key", scope: "custom", ...SLOW_CHANGE },
+  listLimits: { route: "GET /limits", scope: "custom", ...LEADER_READ },
+  getLimit: { route: "GET /limits/:name", scope: "limit", ...LEADER_READ },
+  setLimit: { route: "PUT /limits/:name", scope: "limit", ...SLOW_CHANGE },
+  blockLimit: { route: "POST /limits/:name/block", scope: "limit", ...SLOW_CHANGE },
+  deleteLimit: { route: "DELETE /limits/:name", scope: "limit", ...SLOW_CHANGE },
   readVariables: {
     right: "operate",
     scope: "queue",

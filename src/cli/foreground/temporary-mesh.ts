@@ -68,8 +68,7 @@ export async function runTemporaryMesh(
     const redis = await Promise.race([started, stopRequested]);
     if (redis === undefined) return;
     serveRequests(faults);
-    // The test helpers of release 0.6 inject no faults without `faults`.
-    print(JSON.stringify({ ...meshAddresses(config, redis), faults: true }));
+    print(JSON.stringify(meshAddresses(config, redis)));
     await stopRequested;
     // A graceful stop would wait for a leader or for Redis.
     if (faults.hasFault) launcher.kill();

@@ -25,13 +25,8 @@ export const SUBMISSION_LIMITS = {
   uses: 8,
 } as const;
 
-/** Prefix of the steps that the SDKs record for themselves. Only a replay lists them. */
+/** Users cannot start a name with this, because stored tasks have internal steps and events that do. */
 export const RESERVED_STEP_PREFIX = "taskmesh:";
-
-/** The event with which a worker resumes the suspended run that had this fence. */
-export function wakeEventOf(fence: number): string {
-  return `${RESERVED_STEP_PREFIX}wake:${fence}`;
-}
 
 /** Limits of steps and events. step-commands.lua enforces the per-task limits, using the stored size. */
 export const STEP_LIMITS = {

@@ -107,7 +107,7 @@ export const SCHEDULE = table<
   updatedAt: time.from((state) => state.updatedAtMs),
 }).via((state: ScheduleState) => ({ ...state, ...requirePresent(state.schedule) }));
 
-export const SCHEDULE_SYNC = table<SyncSchedulesResponse, "warnings">()({
+export const SCHEDULE_SYNC = table<SyncSchedulesResponse>()({
   owner: text.example("billing"),
   created: texts.example(["billing:invoices"]),
   updated: texts,

@@ -48,7 +48,7 @@ const SERIES_BY_NAME = new Codec(
     Object.fromEntries(all.map((series) => [series.name, SERIES.value({ ...series, steps })])),
 );
 
-export const STATISTICS = table<GetStatisticsResponse, "isHistory">()({
+export const STATISTICS = table<GetStatisticsResponse>()({
   stepMs: count.example(10_000),
   fromMs: count.describe("When the first step began, in milliseconds since the epoch."),
   currentMs: count

@@ -23,7 +23,6 @@ import {
 
 const kindName = {
   [StepKind.UNSPECIFIED]: "unknown",
-  [StepKind.UNDOABLE]: "unknown",
   [StepKind.FACT]: "unknown",
   [StepKind.RUN]: "run",
   [StepKind.SLEEP]: "sleep",
@@ -50,7 +49,7 @@ const undoName = {
   [Reversal.UNRECOGNIZED]: "unknown",
 } as const;
 
-export const STEP = table<Step, "reversal" | "unused">()({
+export const STEP = table<Step, "reversal">()({
   name: text.example("charge"),
   kind: enumeration(kindName, ["run", "sleep", "event"]),
   status: enumeration(statusName, [
@@ -99,7 +98,7 @@ const UNDONE = table<UndoneStep>()({
   at: time.from((step) => step.atMs),
 });
 
-export const STEP_PAGE = table<ListTaskStepsResponse, "unopened" | "suspendedFence" | "notices">()({
+export const STEP_PAGE = table<ListTaskStepsResponse, "unopened">()({
   steps: list(STEP),
   failures: list(STEP_FAILURE).describe("The failed tries of steps.").optional(),
   undone: list(UNDONE)

@@ -1,7 +1,6 @@
 // /session: dashboard login with a token, logout, and the caller's permissions.
 import type { FastifyInstance } from "fastify";
 import { z } from "zod";
-import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import type { Right } from "../../security/access/grants.js";
 import type { KnownTokens } from "../../security/access/known-tokens.js";
 import {
@@ -112,16 +111,9 @@ export function sessionRoutes(app: FastifyInstance, options: SessionOptions): vo
     reply.header("set-cookie", cookie.setCookieHeader("", 0));
     if (tokens === undefined) return sessionResponseOf(callerOf(request), false);
     const session = tokens.endSession(cookie.sessionOf(request) ?? "");
-    if (session !== undefined)
-      await mesh.call("revokeToken", { name: "", ids: [], session }).catch(ignoreOlderLeader);
+    if (session !== undefined) await mesh.call("revokeToken", { name: "", ids: [], session });
     return { name: null, takesToken: true, may: [] };
   });
-}
-
-/** Before mesh version 9, a session can end only on this gateway. Release 0.6 rejects the call for its empty `ids`. */
-function ignoreOlderLeader(error: unknown): void {
-  const code = error instanceof MeshRejection ? error.problem.code : undefined;
-  if (code !== "not_upgraded" && code !== "invalid_field") throw error;
 }
 
 /** The caller's name and rights, from which the dashboard decides what to offer. */

@@ -34,7 +34,7 @@ export const streamEndpoints = {
     headers: { "Last-Event-ID": "Overrides `after`. Browsers send it automatically." },
     statuses: { 200: "The stream.", 204: "`Last-Event-ID` is the end of the stream." },
     text: { mediaType: "text/event-stream", example: EXAMPLE },
-    errors: ["not_found", "invalid_cursor", "not_upgraded"],
+    errors: ["not_found", "invalid_cursor"],
     handle: "manual",
   },
 } satisfies Partial<Endpoints>;

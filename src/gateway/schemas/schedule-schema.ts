@@ -145,7 +145,6 @@ function putRequestOf(
       startAt: startAt === null,
       endAt: endAt === null,
       limit: limit === null,
-      taskOptions: true,
     },
   };
 }

@@ -114,8 +114,6 @@ export interface LeaderTaskOperations {
     timeoutMs: number,
   ): Promise<ResponseOf<"recordSteps">>;
   sendEvent(request: RequestOf<"sendEvent">): Promise<ResponseOf<"sendEvent">>;
-  /** Ends an attempt whose worker cannot read the task's journal. */
-  takeBack(id: string, fence: number): void;
   readonly bulk: BulkTaskOperations;
 }
 

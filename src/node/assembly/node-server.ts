@@ -61,7 +61,6 @@ import { createPresenceService } from "./node-presence.js";
 import type { NodeStatistics } from "./node-statistics.js";
 import { replicateTokens } from "./node-tokens.js";
 import { type LeaderCalls, NodeWorkflowReads } from "../reads/workflow-reads.js";
-import { attemptFinishedError } from "../../contract/errors.js";
 import { retainedReader } from "../reads/retained-reads.js";
 
 interface ServedParts {
@@ -212,11 +211,6 @@ function stepCalls(
     leader: {
       cancel: (request) => change("cancelTask", request),
       retry: (request) => change("retryTask", request),
-      takeBack: (request) =>
-        onLeader("listTaskSteps", request, ({ id, fence }) => {
-          tasks.takeBack(id, fence);
-          return Promise.reject(attemptFinishedError(id, fence));
-        }),
     },
     blockLimit: (request) =>
       forwarder.withLogTime((nowMs) =>
@@ -230,7 +224,7 @@ function stepCalls(
 }
 
 function createWorkflowReads(
-  { redis, machine, now }: Consensus,
+  { redis, now }: Consensus,
   reads: NodeTaskReads,
   leader: LeaderCalls,
 ): WorkflowReads {
@@ -238,7 +232,6 @@ function createWorkflowReads(
     reader: redis.reader,
     waitForAcknowledged: () => reads.waitForAcknowledged(),
     leader,
-    version: () => machine.version.active,
     now,
   });
 }

@@ -1,6 +1,5 @@
 // Wires up a node's worker: its handlers, the agent that runs them under a lease, the stream to the leader, and
 // draining.
-import { VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { hasOrderedKey, MAX_PREFETCH } from "../../contract/worker-protocol.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
@@ -78,9 +77,8 @@ export function createRest({ id, config, host }: NodeParts, machine: QueueMachin
   // The leader watches a resting node through its responses to idle heartbeats.
   const isWatched = 2 * heartbeatTicks * tickMs <= keepaliveIntervalMs(longLeaseMs(config.worker));
   const rest = new WorkerRest({
-    // A user's handler could crash the process before its witnesses are back. An earlier release would take a
-    // resting node for a silent one.
-    mayRest: () => host === undefined && isWatched && machine.version.active >= VERSION_9,
+    // A user's handler could crash the process before its witnesses are back.
+    mayRest: () => host === undefined && isWatched,
     monotonicMs: () => performance.now(),
   });
   machine.onApplied(() => {

@@ -1,10 +1,10 @@
 // Detects the processes that a node must not run alongside, before it contacts the mesh. A copy of a live node's data
 // directory, or an empty node with its name, would vote alongside it and receive its calls.
-import { isRetiredRelease } from "../../contract/input/mesh-versions.js";
 import type { ChannelCredentials } from "@grpc/grpc-js";
 import { ClientPool } from "../../rpc/transport/client-pool.js";
 import { identifyListener } from "../api/peers/identify-listener.js";
 import type { NodeRecord } from "../../platform/discovery/records.js";
+import { VERSION } from "../../platform/config/version.js";
 import { NodeFailure } from "./errors.js";
 
 export interface NodeIdentity {
@@ -33,7 +33,7 @@ export async function requireNameUnused(
 ): Promise<void> {
   for (const knownAddress of new Set(addresses)) {
     if (knownAddress === undefined || (knownAddress === address && !hasMoved)) continue;
-    if (!(await respondsAs({ id, meshId }, knownAddress, channel))) continue;
+    if ((await findNode({ id, meshId }, knownAddress, channel)) === undefined) continue;
     throw new NodeFailure(
       `another process is running as ${id} at ${knownAddress}: stop it, or use a different ID; ` +
         "to run a separate mesh, use a different mesh name or Redis",
@@ -50,12 +50,12 @@ export async function requireNoRetiredNode(
   channel: ChannelCredentials | undefined,
 ): Promise<void> {
   for (const record of records) {
+    if (record.version === VERSION) continue;
     // The record of a node that was killed stays for a few seconds.
-    if (!isRetiredRelease(record.version) || !(await respondsAs(record, record.address, channel)))
-      continue;
+    if ((await findNode(record, record.address, channel))?.isRetired !== true) continue;
     throw new NodeFailure(
       `${record.id} runs taskmesh ${record.version}, which cannot run alongside this release: stop every node ` +
-        "before you start this one, or upgrade the mesh to 0.6.0 first",
+        "before you start this one, or upgrade the mesh to 0.7.0 first",
     );
   }
 }
@@ -78,19 +78,21 @@ export async function takeoverFailure(
       ? other.address > own.address
       : other.startedAtMs > own.startedAtMs;
   if (!isLater || other.address === own.address) return undefined;
-  if (!(await respondsAs(own, other.address, channel))) return undefined;
+  if ((await findNode(own, other.address, channel)) === undefined) return undefined;
   return new NodeFailure(
     `exiting because another process started as ${own.id} at ${other.address} while ` +
       "this one was unresponsive. Give each node its own ID and data directory",
   );
 }
 
-async function respondsAs(
+/** Returns undefined unless that node responds at the address. */
+async function findNode(
   { id, meshId }: Pick<Registration, "id" | "meshId">,
   address: string,
   credentials: ChannelCredentials | undefined,
-): Promise<boolean> {
+): Promise<{ readonly isRetired: boolean } | undefined> {
   const clients = new ClientPool({ credentials });
   const listener = await identifyListener(clients, address).finally(() => clients.close());
-  return listener.kind === "node" && listener.nodeId === id && listener.meshId === meshId;
+  const isNode = listener.kind === "node" && listener.nodeId === id && listener.meshId === meshId;
+  return isNode ? listener : undefined;
 }

@@ -40,7 +40,6 @@ export class VersionActivator {
   async raiseToMinimum(): Promise<boolean> {
     const { raft, machine, startClock, checkPeers } = this.#parts;
     if (machine.lastAtMs !== 0) await checkPeers();
-    // The queue leader takes the time of the last entry as the end of the previous term.
     const [version, atMs] =
       machine.lastAtMs === 0
         ? [SUPPORTED_VERSION, startClock()]

@@ -42,7 +42,6 @@ export function leaderTaskOperations(
   const changes = new TaskChanges({
     ...options,
     slackMs: () => raft.slackMs,
-    version: () => node.machine.version.active,
   });
   const family = new FamilyChanges({ ...options, changes });
   const explainer = new TaskExplainer(node, reads);
@@ -78,7 +77,6 @@ export function leaderTaskOperations(
       if (!response.created) await requireSameEvent(options.reader, request);
       return response;
     },
-    takeBack: (id, fence) => leadership.requireLeader().attempts.takeBack(id, fence),
     bulk: new BulkChanges({ ...options, changes, family }),
   };
 }

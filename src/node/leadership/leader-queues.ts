@@ -18,7 +18,6 @@ import type { NodeContext } from "../context/node-context.js";
 import { readCurrent } from "../reads/catch-up.js";
 import { asUnavailable, unlessUnavailable } from "../../queue/redis/api-errors.js";
 import type { NodeTaskReads } from "../reads/task-reads.js";
-import { notUpgraded, VERSION_9 } from "../../contract/input/mesh-versions.js";
 import type { LimitHandlers } from "./leader-limits.js";
 import type { VariableHandlers } from "./leader-variables.js";
 import type { QueueNames } from "../../queue/leader/changes/queue-names.js";
@@ -84,7 +83,6 @@ export function queueHandlers(
     },
     removeQueue: async ({ name, operation }) => {
       requireThat(isName(name), "name", NAME_RULE);
-      if (machine.version.active < VERSION_9) throw notUpgraded("name", VERSION_9);
       await reads.waitForAcknowledged();
       const { queues, schedules } = leadership.requireLeader();
       const [queue] = await addCounts(node, [queues.get(name)]);

@@ -1,7 +1,6 @@
 // Serves mesh.v1.StreamService on any node. Readers pull, so a node keeps nothing for a slow one.
 import { requireThat } from "../../contract/errors.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
-import { notUpgraded, VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { STREAM_LIMITS } from "../../contract/input/stream-limits.js";
 import { decodeChunk } from "../../contract/stream-chunk.js";
 import type {
@@ -34,10 +33,9 @@ export class TaskStreams {
     };
   }
 
-  /** @throws QueueError "invalid_field", "not_upgraded", "redis_unavailable" */
+  /** @throws QueueError "invalid_field", "redis_unavailable" */
   async append({ attempts, within }: AppendChunksRequest): Promise<void> {
     requireValidChunks(attempts);
-    this.#requireVersion();
     const { redis } = this.#node;
     // A handler can start before Redis has applied its assignment.
     const index = Math.max(0, ...attempts.map(({ fence }) => fence));
@@ -51,7 +49,6 @@ export class TaskStreams {
     const isWithinLimit = streams.length > 0 && streams.length <= streamsPerRead;
     requireThat(isWithinLimit, "streams", `must have 1 to ${streamsPerRead} items`);
     requireThat(waitMs <= maxWaitMs, "waitMs", `must be at most ${maxWaitMs}`);
-    this.#requireVersion();
     const hasNews = (page: StreamPage, at: number): boolean =>
       page.ended || page.problem !== undefined || page.cursor !== streams[at]?.after;
     let wake = (): void => undefined;
@@ -97,11 +94,6 @@ export class TaskStreams {
     const seenIndex = highestSeenIndex(redis.appliedWatch, machine, startIndex);
     for (const queue of within?.queues ?? []) requireQueueName(queue);
     return { minIndex: Math.max(index, seenIndex), queues: within?.queues };
-  }
-
-  /** A leader of release 0.6 would neither end a stream nor erase it. */
-  #requireVersion(): void {
-    if (this.#node.machine.version.active < VERSION_9) throw notUpgraded("stream", VERSION_9);
   }
 }
 

@@ -1,7 +1,11 @@
 // Serves a task's journal on any node: to its worker, with the outcomes of its children, and to operators.
-import { attemptFinishedError, QueueError, taskNotFound } from "../../contract/errors.js";
+import {
+  attemptFinishedError,
+  QueueError,
+  requireThat,
+  taskNotFound,
+} from "../../contract/errors.js";
 import { stringOf } from "../../contract/input/json-parts.js";
-import { notUpgraded, VERSION_9 } from "../../contract/input/mesh-versions.js";
 import type { RequestOf } from "../../contract/operations.js";
 import { idOf } from "../../contract/workflow/journal.js";
 import { childRulesOf } from "../../contract/workflow/known-children.js";
@@ -39,11 +43,10 @@ import {
 } from "../../queue/redis/steps/invocations.js";
 import { cursorAt, decodePosition, firstPage } from "../../queue/redis/steps/journal-pages.js";
 import type { StoredJournal } from "../../queue/redis/steps/journal-reader.js";
-import { needsUndoSupport } from "../../queue/redis/steps/old-step-reader.js";
 import { fromStepError } from "../../queue/redis/steps/retry-rules.js";
 import { listSteps } from "../../queue/redis/steps/step-listing.js";
 import { submissionIndex } from "../../queue/state/committed-entry.js";
-import { checkFromStep, undoUnsupportedError } from "../../queue/task/step-rules.js";
+import { checkFromStep } from "../../queue/task/step-rules.js";
 import type { WorkflowReads } from "../api/handlers.js";
 
 const PAGE_ITEMS = 5_000;
@@ -54,8 +57,6 @@ const CHANGES_IN_FLIGHT = 100;
 export interface LeaderCalls {
   readonly cancel: (request: RequestOf<"cancelTask">) => Promise<unknown>;
   readonly retry: (request: RequestOf<"retryTask">) => Promise<unknown>;
-  /** Ends the attempt without counting it. @throws QueueError "already_ended" once it has */
-  readonly takeBack: (request: ListTaskStepsRequest) => Promise<ListTaskStepsResponse>;
 }
 
 export interface WorkflowReadsParts {
@@ -63,8 +64,6 @@ export interface WorkflowReadsParts {
   /** Resolves with a log index once Redis has everything that was acknowledged. */
   readonly waitForAcknowledged: () => Promise<number>;
   readonly leader: LeaderCalls;
-  /** The active mesh version. */
-  readonly version: () => number;
   /** The log time. */
   readonly now: () => number;
 }
@@ -86,7 +85,7 @@ export class NodeWorkflowReads implements WorkflowReads {
     this.#parts = parts;
   }
 
-  /** @throws QueueError "already_ended", "not_upgraded", "forbidden" if a value cannot be decrypted, or a transient one */
+  /** @throws QueueError "already_ended", "forbidden" if a value cannot be decrypted, or a transient one */
   sync(request: SyncWorkflowRequest): Promise<SyncWorkflowResponse> {
     // Read before the journal, so that the response has every event that was acknowledged by then.
     const nowMs = Math.floor(this.#parts.now());
@@ -124,7 +123,7 @@ export class NodeWorkflowReads implements WorkflowReads {
     });
   }
 
-  /** @throws QueueError "already_ended", "not_upgraded", "invalid_cursor", or a transient one */
+  /** @throws QueueError "already_ended", "invalid_cursor", or a transient one */
   knownChildren(request: ListKnownChildrenRequest): Promise<ListKnownChildrenResponse> {
     return this.#read(async () => {
       const { id, state, journal, links, oldChildren } = await this.#journalOfAttempt(request);
@@ -148,11 +147,16 @@ export class NodeWorkflowReads implements WorkflowReads {
     });
   }
 
-  /** A page of a task's steps. A request with a fence comes from a worker of release 0.6. */
+  /** A page of a task's steps. */
   steps(request: ListTaskStepsRequest): Promise<ListTaskStepsResponse> {
     const { id, fence, cursor, fromStep } = request;
     return this.#read(async () => {
-      if (fence !== 0) return this.#oldSteps(request);
+      // A worker that replayed this list could repeat a step.
+      requireThat(
+        fence === 0,
+        "fence",
+        "is not supported: upgrade the worker, or call SyncWorkflow",
+      );
       if (fromStep !== undefined) checkFromStep(fromStep);
       const { length, offset } = decodePosition(cursor);
       const stored = await this.#parts.reader.getJournal(id, length);
@@ -161,16 +165,6 @@ export class NodeWorkflowReads implements WorkflowReads {
       if (rejection !== undefined) throw rejection;
       return listSteps(stored, offset, fromStep);
     });
-  }
-
-  /** Such a worker cannot read facts, so it would repeat their steps. */
-  async #oldSteps(request: ListTaskStepsRequest): Promise<ListTaskStepsResponse> {
-    const { id, fence, cursor, supportsUndo = false } = request;
-    const stored = await this.#parts.reader.getOldSteps(id, cursor);
-    if (stored?.runningFence !== fence) throw attemptFinishedError(id, fence);
-    if (stored.hasFacts) return this.#parts.leader.takeBack(request);
-    if (!supportsUndo && stored.page.steps.some(needsUndoSupport)) throw undoUnsupportedError(id);
-    return { ...stored.page, suspendedFence: stored.suspendedFence };
   }
 
   async #read<T>(read: (index: number) => Promise<T>): Promise<T> {
@@ -183,7 +177,6 @@ export class NodeWorkflowReads implements WorkflowReads {
     { id, fence }: { id: string; fence: number },
     length?: number,
   ): Promise<StoredJournal> {
-    if (this.#parts.version() < VERSION_9) throw notUpgraded("fence", VERSION_9);
     const stored = await this.#parts.reader.getJournal(id, length);
     if (stored?.state.status !== TaskStatus.RUNNING || stored.state.fence !== fence)
       throw attemptFinishedError(id, fence);

@@ -30,8 +30,6 @@ const ENTRY_FRAME_BYTES = 1024 * 1024;
 const RELEASES_PER_ENTRY = 1_000;
 /** Stored with each interrupted attempt. */
 const RECOVERY_CAUSE = "the mesh was recovered";
-/** A start time that no worker reports. */
-const UNMATCHED_START_TIME_MS = -1;
 
 /** What remains of the lost mesh. Its content is read twice. */
 export interface SurvivingState {
@@ -100,12 +98,6 @@ async function replayTables({ snapshot, entries }: SurvivingState): Promise<Queu
   for (const page of entries()) machine.apply(page);
   machine.table.restore([]);
   machine.aborted.restore([]);
-  // A suspended run may have continued in the lost mesh. Treat its worker as lost, so that the leader replays
-  // it.
-  const suspensions = machine.suspensions.toSnapshot(machine.lastAtMs);
-  machine.suspensions.restore(
-    suspensions.map((one) => ({ ...one, workerStartedAtMs: UNMATCHED_START_TIME_MS })),
-  );
   return machine;
 }
 

@@ -1,6 +1,5 @@
 // Creates each attempt's span, `process {queue}`, from the log when the attempt ends. There is exactly one per
 // fence, even if the attempt's node was killed. A worker that has its own OpenTelemetry creates the span instead.
-import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import { type Link, type Span, SpanKind, SpanStatusCode, TraceFlags } from "@opentelemetry/api";
 import type { Finish, Release } from "../../gen/mesh/v1/command.js";
 import { AttemptOutcome, type TaskError, type TaskDefinition } from "../../gen/mesh/v1/task.js";
@@ -19,7 +18,7 @@ import {
 } from "../../platform/tracing/trace-context.js";
 import { contextOf } from "../../platform/tracing/propagation.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
-import { StepKind, type StepWrite } from "../../gen/mesh/v1/steps.js";
+import type { StepWrite } from "../../gen/mesh/v1/steps.js";
 import { CallKind, FactType } from "../../gen/mesh/v1/workflow.js";
 import { stepNameOf } from "../../contract/workflow/journal.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
@@ -260,17 +259,11 @@ interface StepSpan {
 
 /** Only a completed step and the start of a wait have a span. */
 function stepSpanOf(step: StepWrite): StepSpan | undefined {
-  if (step.fact === undefined) return oldStepSpanOf(step);
+  if (step.fact === undefined) return undefined;
   const { type, kind, name, durationMs, delayMs } = step.fact;
   if (type === FactType.COMPLETED && (kind === CallKind.STEP || kind === CallKind.UNDO))
     return { verb: "step", name: stepNameOf(step.fact), durationMs };
   if (type !== FactType.STARTED || (kind !== CallKind.SLEEP && kind !== CallKind.EVENT))
     return undefined;
   return { verb: kind === CallKind.SLEEP ? "sleep" : "wait", name, durationMs: delayMs };
-}
-
-function oldStepSpanOf({ kind, name, durationMs }: StepWrite): StepSpan | undefined {
-  if (name.startsWith(RESERVED_STEP_PREFIX)) return undefined;
-  const verb = kind === StepKind.RUN ? "step" : kind === StepKind.SLEEP ? "sleep" : "wait";
-  return { verb, name, durationMs };
 }

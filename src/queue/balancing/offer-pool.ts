@@ -124,12 +124,6 @@ export class QueueOfferPools {
     return this.#poolFor(requirements.queue).take(requirements);
   }
 
-  /** Takes a slot from a worker that the caller has chosen, if the slot is among this turn's free slots. */
-  takeFrom(worker: Candidate): void {
-    const offer = this.#offers.find((one) => one.worker === worker);
-    if (offer !== undefined && offer.freeSlots > 0) offer.freeSlots -= 1;
-  }
-
   #poolFor(queue: string): OfferPool {
     if (this.#shared !== undefined) return this.#shared;
     let offers = this.#byQueue.get(queue);

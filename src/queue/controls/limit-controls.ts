@@ -2,7 +2,6 @@
 import { QueueError, requireThat } from "../../contract/errors.js";
 import { checkedKey } from "../../contract/input/define-task.js";
 import { isName, NAME_RULE } from "../../contract/input/identifiers.js";
-import { notUpgraded, VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { LIMIT_LIMITS as MAX, QUEUE_LIMITS } from "../../contract/input/request-limits.js";
 import { KEY_FIELDS, NAMED_LIMIT_FIELDS } from "../../contract/resources/limit.js";
 import { NO_CHANGE_RULE } from "../../contract/resources/queue.js";
@@ -27,10 +26,9 @@ const NO_CHANGE = ConfigureLimitCommand.decode(new Uint8Array());
 export interface LimitControlsParts {
   readonly queues: QueueTable;
   readonly operations: Pick<OperationLog, "run" | "reject">;
-  readonly version: () => number;
 }
 
-/** Each method resolves on commit, and throws QueueError "invalid_field", "too_many_items" or "not_upgraded". */
+/** Each method resolves on commit, and throws QueueError "invalid_field" or "too_many_items". */
 export class LimitControls {
   readonly #parts: LimitControlsParts;
 
@@ -104,8 +102,7 @@ export class LimitControls {
     change: Partial<ConfigureLimitCommand>,
     rejection?: QueueError,
   ): Promise<void> {
-    const { operations, version } = this.#parts;
-    if (version() < VERSION_9) throw notUpgraded(change.name ? "name" : "key", VERSION_9);
+    const { operations } = this.#parts;
     const value = { ...NO_CHANGE, ...change };
     await (rejection === undefined
       ? operations.run(operation, { $case: "configureLimit", value })

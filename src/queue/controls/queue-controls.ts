@@ -59,7 +59,7 @@ export class QueueControls {
   /**
    * Changes the limits that `paths` names, or else those that `limits` sets. A paused queue stays paused.
    *
-   * @throws QueueError "invalid_field", "too_many_items", "overloaded", "not_upgraded"
+   * @throws QueueError "invalid_field", "too_many_items", "overloaded"
    */
   async setLimits(
     operation: Operation | undefined,

@@ -10,7 +10,6 @@ import { Schedules } from "../schedules/schedules.js";
 import { Placements } from "../why/placements.js";
 import { WaitReasons } from "../why/wait-reasons.js";
 import { Admission } from "./requests/admission.js";
-import { Affinity } from "./scheduler/affinity.js";
 import { Backlog } from "./redis-pipeline/backlog.js";
 import { CoalescingTrigger } from "./scheduler/coalescing-trigger.js";
 import { DeadlineMonitor } from "./redis-pipeline/deadline-monitor.js";
@@ -39,7 +38,6 @@ import { RunningAttempts } from "./supervisor/running-attempts.js";
 import { SpeculativeState } from "./scheduler/speculative-state.js";
 import { StepRecorder } from "./requests/step-recorder.js";
 import { Submissions } from "./requests/submissions.js";
-import { SuspensionRecoverer } from "./supervisor/suspension-recoverer.js";
 import { TaskRecall } from "./supervisor/task-recall.js";
 import { TransactionPredictor } from "./scheduler/transaction-predictor.js";
 import { TransactionQueue } from "./scheduler/transaction-queue.js";
@@ -49,14 +47,13 @@ import { VariableQuota } from "./requests/variable-quota.js";
 import { VariableWriter } from "./requests/variable-writer.js";
 import { Verdicts } from "./redis-pipeline/verdicts.js";
 import { WorkerDirectory } from "./scheduler/worker-directory.js";
-import { VERSION_9 } from "../../contract/input/mesh-versions.js";
 
 /** Builds log entries: it batches commands, and assigns pending tasks to the workers' free slots. */
 export type Scheduler = Readonly<ReturnType<typeof createScheduler>>;
 
 /** @param propose called at the end of each event loop iteration in which the trigger was requested */
 export function createScheduler(parts: ResolvedLeaderParts, propose: () => void) {
-  const { settings, table, queues, operations, drains, suspensions } = parts;
+  const { settings, table, queues, operations, drains } = parts;
   const { now, monotonicMs } = parts;
   const log = new MeteredLog(parts.log);
   // Request a run whenever there may be something to propose.
@@ -106,14 +103,6 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     now,
     isEnabled: () => settings.prefetch !== false && mayRunAgain,
   });
-  const affinity = new Affinity({
-    suspensions,
-    workers,
-    pending,
-    speculativeState,
-    promotions,
-    now,
-  });
   const scheduler = {
     log,
     proposalTrigger,
@@ -129,7 +118,6 @@ export function createScheduler(parts: ResolvedLeaderParts, propose: () => void)
     workers,
     policy,
     credit,
-    affinity,
     placements: new Placements(),
   };
   const appliedIndex = (): number => parts.committedLog.appliedIndex();
@@ -193,7 +181,6 @@ function createKnownTypes(
     parts.types &&
     new TypeRecorder({
       table: parts.types,
-      version: parts.version,
       propose: (types) => proposer.command({ $case: "declareTypes", value: { types } }),
     });
   const types = new KnownTypes({
@@ -216,7 +203,7 @@ export function createRequestHandlers(
   redis: RedisPipeline,
 ) {
   const shared = { ...parts, ...scheduler, ...redis };
-  const { settings, log, proposer, progress, reader, now, monotonicMs, version } = shared;
+  const { settings, log, proposer, progress, reader, now, monotonicMs } = shared;
   const admission = new Admission({ ...shared, maxUnappliedBytes: settings.maxUnappliedBytes });
   const flowControl = new FlowController({
     monotonicMs,
@@ -245,10 +232,7 @@ export function createRequestHandlers(
     defaults: {
       ...settings.defaults,
       keyScope: (request: SubmitTaskRequest): KeyScope =>
-        // An earlier leader would not find the key.
-        version() < VERSION_9
-          ? KeyScope.MESH
-          : (parts.schedules.keyScopeOf(request) ?? KeyScope.TYPE),
+        parts.schedules.keyScopeOf(request) ?? KeyScope.TYPE,
     },
   };
   const submissions = new Submissions(handlerParts);
@@ -266,7 +250,7 @@ export function createRequestHandlers(
     variables: new VariableWriter(handlerParts),
     transactions: new Transactions(handlerParts),
     queues: new QueueControls(parts.queues, operations),
-    limits: new LimitControls({ queues: parts.queues, operations, version }),
+    limits: new LimitControls({ queues: parts.queues, operations }),
     schedules: new Schedules({
       ...shared,
       operations,
@@ -283,7 +267,7 @@ export type Supervisor = Readonly<ReturnType<typeof createSupervisor>>;
 export function createSupervisor(
   parts: ResolvedLeaderParts,
   scheduler: Scheduler,
-  { steps, reserve }: RequestHandlers,
+  { reserve }: RequestHandlers,
 ) {
   const shared = { ...parts, ...scheduler };
   const { settings, committedLog, log } = shared;
@@ -297,12 +281,7 @@ export function createSupervisor(
     startIndex: log.nextIndex() - 1,
     handoverMs: settings.handoverMs,
   });
-  const recoverer = new SuspensionRecoverer({
-    ...shared,
-    wake: (runs) => steps.wake(runs),
-    previousTermEndMs: parts.previousTermEndMs ?? 0,
-  });
-  return { attempts, recall, recoverer };
+  return { attempts, recall };
 }
 
 /** Creates the component that explains why a task is not running. It only reads the other components' state. */

@@ -20,8 +20,6 @@ import type { AttemptLines, AttemptProgress } from "../redis/apply/background-wr
 import type { Applier, CommittedLog, SnapshotRestorer } from "./redis-pipeline/redis-sync.js";
 import type { LossRules } from "../task/attempt-ending.js";
 import type { RetentionReader, RetentionSettings } from "./redis-pipeline/retention.js";
-import { SUPPORTED_VERSION } from "../state/mesh-version.js";
-import { ResumableSuspensions } from "../state/resumable-suspensions.js";
 import type { ScheduleTable } from "../state/schedule-table.js";
 import type { SubmissionDefaults } from "../../contract/input/define-task.js";
 import type { SubmissionReader } from "./requests/deduplicator.js";
@@ -90,12 +88,8 @@ export interface LeaderParts {
   readonly types?: TypeTable;
   /** Default: workers are not remembered. */
   readonly workerTable?: WorkerTable;
-  /** Default: resumed tasks have no affinity, and no suspension is provisional. */
-  readonly suspensions?: ResumableSuspensions;
   /** Default: key holds end with the term. */
   readonly aborted?: AbortedAttempts | undefined;
-  /** The time of the last entry before this term. Default: unknown. */
-  readonly previousTermEndMs?: number;
   /** Fences up to this index are from before a recovery. Default: there was none. */
   readonly recoveredIndex?: number | undefined;
   readonly definitions: DefinitionCache;
@@ -138,14 +132,11 @@ export interface LeaderParts {
 }
 
 /** `LeaderParts` with the defaults that several components share. */
-export type ResolvedLeaderParts = LeaderParts &
-  Required<Pick<LeaderParts, "monotonicMs" | "version" | "suspensions">>;
+export type ResolvedLeaderParts = LeaderParts & Required<Pick<LeaderParts, "monotonicMs">>;
 
 export function withDefaults(parts: LeaderParts): ResolvedLeaderParts {
   return {
     ...parts,
     monotonicMs: parts.monotonicMs ?? (() => performance.now()),
-    version: parts.version ?? (() => SUPPORTED_VERSION),
-    suspensions: parts.suspensions ?? new ResumableSuspensions(parts.table),
   };
 }

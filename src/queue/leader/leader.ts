@@ -140,7 +140,6 @@ export class QueueLeader {
     this.#scheduler.credit.committed(changes);
     this.recall.committed(changes);
     this.holds.committed(changes, index);
-    this.#supervisor.recoverer.committed(changes);
     this.#handlers.reserve.committed(changes);
     this.attempts.committed();
     const deferralMs = this.#deferrable.get(index);
@@ -262,7 +261,6 @@ export class QueueLeader {
     this.roster.sweep();
     this.recall.sweep();
     this.holds.sweep();
-    this.#supervisor.recoverer.sweep();
     this.flowControl.sweep();
     // Scans and listings become due without a log entry.
     if (this.#redis.backlog.needsRead) this.#redis.sync.requestRead();

@@ -8,8 +8,6 @@
 export const RULE = {
   /** An attempt has the lease that its assignment names, instead of the short one. */
   RECORDED_LEASES: 3,
-  /** Snapshots contain the recent suspensions. */
-  SAVED_SUSPENSIONS: 4,
   /** Snapshots contain completed tasks. Before, a Keep command restored those that other tasks needed. */
   SAVED_COMPLETED_TASKS: 4,
 

@@ -6,6 +6,9 @@ import { RULE } from "./rules.js";
 /** The oldest layout of a task's state that can be read without conversion. */
 export const OLDEST_STATE_LAYOUT = 3;
 
+/** A snapshot may contain these tables, which only routed tasks to the workers of earlier releases. */
+export const RETIRED_TABLES: readonly string[] = ["suspensions"];
+
 /** Whether the snapshots from before this command may lack completed tasks. */
 export function outdatesSnapshots({ kind }: Command): boolean {
   if (kind?.$case === "activateVersion") return kind.value.version >= RULE.SAVED_COMPLETED_TASKS;

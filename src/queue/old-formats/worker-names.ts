@@ -1,28 +1,13 @@
-// The names to which the workers of release 0.6 and earlier give a meaning, and that a node reads outside a journal.
+// The names to which the workers of release 0.6 and earlier gave a meaning, and that a node reads outside a journal.
 import { RESERVED_STEP_PREFIX } from "../../contract/input/request-limits.js";
 import type { TaskSuspension } from "../../gen/mesh/v1/task.js";
-
-/** The prefix of each kind of name. */
-export const MARKER = {
-  backoff: `${RESERVED_STEP_PREFIX}backoff:`,
-  late: `${RESERVED_STEP_PREFIX}late:`,
-  rollback: `${RESERVED_STEP_PREFIX}rollback:`,
-  undoable: `${RESERVED_STEP_PREFIX}undoable:`,
-  undone: `${RESERVED_STEP_PREFIX}undone:`,
-} as const;
 
 /** It starts no rollback. */
 export const DIVERGED_ERROR = "ReplayDivergedError";
 /** A task that has died of one of these has stopped. */
 export const OLD_STOP_ERRORS: readonly string[] = [DIVERGED_ERROR, "UnstorableResultError"];
 
-const WAKE_EVENT = new RegExp(`^${RESERVED_STEP_PREFIX}wake:\\d+$`);
-const BACKOFF = new RegExp(`^${MARKER.backoff}\\d+:(.*)$`, "s");
-
-/** Whether the name has the form of `wakeEventOf`. */
-export function isWakeEvent(name: string): boolean {
-  return WAKE_EVENT.test(name);
-}
+const BACKOFF = new RegExp(`^${RESERVED_STEP_PREFIX}backoff:\\d+:(.*)$`, "s");
 
 /** Separates the backoffs of steps from the handler's sleeps, and omits internal events. */
 export function convertWaits({

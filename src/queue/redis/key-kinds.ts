@@ -100,7 +100,7 @@ export const KEY_KINDS = {
   failureDependents: kind("dependents:<id>:failure", "zset", INDEX, "dependents with over 100 dependencies that only its failure affects"),
   childrenOf: kind("children:<id>", "zset", INDEX, "children of a task, by sequence"),
   adopted: kind("adopted:<id>", "zset", TASK_PART, "tasks that stand for children of a task, by sequence"),
-  /** Only audits read it, and that of release 0.6 requires it. */
+  /** Only audits read it, and that of release 0.7 requires it. */
   held: kind("held", "zset", INDEX, "completed tasks that other tasks still need, by sequence"),
   /** "<parent> <its sequence>", by the sequence of its first held child. */
   releasing: kind("releasing", "zset", INDEX, "parents whose children are being released for retention"),
@@ -108,7 +108,7 @@ export const KEY_KINDS = {
   staleBranches: kind("stale-branches", "zset", INDEX, "tasks whose ancestors have yet to count their descendants"),
   unswept: kind("unswept", "zset", INDEX, "failed or retried tasks whose bound children have yet to be cancelled or continued"),
   deadHeads: kind("dead-heads", "zset", INDEX, "dead tasks that hold their ordered key, by sequence"),
-  noticed: kind("noticed", "zset", INDEX, "tasks with a replay notice; only release 0.6 and earlier add to it"),
+  noticed: kind("noticed", "zset", INDEX, "tasks with a replay notice; only release 0.6 and earlier added to it"),
   /** The score is 1 if the task is completed. */
   settling: kind("settling", "zset", INDEX, "finished tasks whose dependents have not been updated yet"),
   events: kind("events", "stream", HISTORY, "task changes for resuming watchers, limited in length"),

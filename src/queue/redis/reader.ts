@@ -43,7 +43,6 @@ import { type GroupPage, groupDeadLetters } from "./search/dead-letter-groups.js
 import { TaskSearch } from "./search/task-search.js";
 import { pendingTask } from "./records/task-view.js";
 import { readJournal, type StoredJournal } from "./steps/journal-reader.js";
-import { type OldSteps, readOldSteps } from "./steps/old-step-reader.js";
 
 /**
  * The search depth of each round: how many of the newest tasks with a key are checked for one in the right
@@ -148,11 +147,6 @@ export class TaskReader extends TaskSearch {
       ids.map((id) => ["EXISTS", this.keys.steps(id)]),
     );
     return ids.filter((_, at) => found[at] === 1);
-  }
-
-  /** See `readOldSteps`. */
-  getOldSteps(id: string, cursor: string): Promise<OldSteps | undefined> {
-    return readOldSteps(this, id, cursor);
   }
 
   /**

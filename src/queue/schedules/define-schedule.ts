@@ -21,8 +21,6 @@ const TIMING_FIELDS = ["cron", "timezone", "everyMs", "startAtMs", "endAtMs"] as
 export interface TaskTemplates extends TaskDefaults {
   /** A task with every default resolved. @throws QueueError "invalid_field", "unknown_type" */
   define(request: SubmitTaskRequest): Promise<TaskDefinition>;
-  /** Whether every node keeps `Schedule.ownOptions`. */
-  readonly bindsDefaultsLate: boolean;
 }
 
 export type Template = Pick<Schedule, "ownOptions"> & { readonly task: TaskDefinition };
@@ -158,9 +156,7 @@ export async function defineTemplate(
     const definition = await templates.define({ ...request, id: ulid() });
     return {
       task: { ...definition, id: "", createdAtMs: 0, runAtMs: 0 },
-      ownOptions: templates.bindsDefaultsLate
-        ? ownOptionsOf(request, definition, stored, templates)
-        : undefined,
+      ownOptions: ownOptionsOf(request, definition, stored, templates),
     };
   } catch (error) {
     if (!(error instanceof QueueError) || error.field === undefined) throw error;

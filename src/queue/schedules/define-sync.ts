@@ -14,7 +14,7 @@ import { definePut, defineTemplate, type TaskTemplates, type Template } from "./
 
 /** Evaluating many cron expressions without a break would delay the leader's heartbeats. */
 const SLICE_MS = 5;
-const CLEAR_ALL = { startAt: true, endAt: true, limit: true, taskOptions: true };
+const CLEAR_ALL = { startAt: true, endAt: true, limit: true };
 
 export interface DeclaredSchedule {
   readonly put: PutScheduleRequest;

@@ -8,7 +8,7 @@ import type { VersionRecord } from "../../gen/mesh/v1/snapshot.js";
  * The latest version that this release supports. Increment it for any change to the log, snapshots, Redis or
  * the wire format that the previous release would misread, and gate the change on `MeshVersion.active`.
  */
-export const SUPPORTED_VERSION = 9;
+export const SUPPORTED_VERSION = 10;
 /** The version of a mesh that has activated none. */
 const FIRST_VERSION = 1;
 

@@ -112,7 +112,7 @@ function pendingSyncResponse(
       const record = before.get(name);
       return record !== undefined && record !== schedules.get(name);
     });
-    const response = { owner: command.owner, created, updated, deleted, warnings: [] };
+    const response = { owner: command.owner, created, updated, deleted };
     return SyncSchedulesResponse.encode(response).finish();
   };
 }

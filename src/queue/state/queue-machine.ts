@@ -24,7 +24,6 @@ import { DecodedEntries, encodedSubmissions } from "./entry-cache.js";
 import { type Step, stepsOf, pendingResponse, innerKind } from "./operation-steps.js";
 import { OperationTable } from "./operation-table.js";
 import { replicatedTables } from "./replicated-tables.js";
-import { ResumableSuspensions } from "./resumable-suspensions.js";
 import { readTables, RECOVERED_FORMAT, tableFrames } from "./snapshot-format.js";
 import { TokenTable } from "./token-table.js";
 import { TypeTable } from "./type-table.js";
@@ -71,7 +70,6 @@ export class QueueMachine implements StateMachine {
   readonly #source: SnapshotSource | undefined;
   readonly #onConflict: (text: string) => void;
   readonly table = new AssignmentTable();
-  readonly suspensions = new ResumableSuspensions(this.table);
   readonly schedules = new ScheduleTable();
   readonly scheduleRuns = new ScheduleRunTable(this.schedules);
   readonly workers = new WorkerTable();
@@ -280,7 +278,6 @@ export class QueueMachine implements StateMachine {
     const changes = this.table.apply(index, batch, this.version.active);
     this.aborted.apply(index, batch, changes, this.version.active);
     if (this.version.active >= RULE.SCHEDULE_RUNS) this.scheduleRuns.apply(batch, changes);
-    this.suspensions.apply(batch, changes, this.version.active);
     return changes;
   }
 

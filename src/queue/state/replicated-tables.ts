@@ -7,7 +7,6 @@ import {
   NodeStatistics,
   OperationRecord,
   RunningRecord,
-  SuspensionRecord,
   VersionRecord,
 } from "../../gen/mesh/v1/snapshot.js";
 import { WorkerRecord } from "../../gen/mesh/v1/attention.js";
@@ -23,7 +22,6 @@ import type { OperationTable } from "./operation-table.js";
 import type { QueueTable } from "./queue-table.js";
 import type { DrainTable } from "./drain-table.js";
 import { type MeshVersion, requireSupported } from "./mesh-version.js";
-import type { ResumableSuspensions } from "./resumable-suspensions.js";
 import type { ScheduleRunTable } from "./schedule-runs.js";
 import type { ScheduleTable } from "./schedule-table.js";
 import type { TokenTable } from "./token-table.js";
@@ -80,9 +78,7 @@ interface Tables {
   readonly operations: OperationTable;
   readonly statistics: WorkerStatistics;
   readonly version: MeshVersion;
-  readonly suspensions: ResumableSuspensions;
   readonly aborted: AbortedAttempts;
-  readonly lastAtMs: number;
 }
 
 /** Every table, with its snapshot encoding. */
@@ -108,15 +104,6 @@ export function replicatedTables(tables: Tables): readonly ReplicatedTable[] {
     { name: "tokens", isSetting: true, ...storedAs(TokenChanges, tables.tokens) },
     { name: "limits", isSetting: true, ...storedAs(LimitRecord, queues.limits) },
     { name: "key-rates", isSetting: false, ...storedAs(KeyRatesRecord, queues.keyRates) },
-    {
-      name: "suspensions",
-      isSetting: false,
-      records: () =>
-        tables.suspensions
-          .toSnapshot(tables.lastAtMs)
-          .map((one) => SuspensionRecord.encode(one).finish()),
-      read: tableReader(SuspensionRecord, (decoded) => tables.suspensions.restore(decoded)),
-    },
     {
       name: "aborted",
       isSetting: false,

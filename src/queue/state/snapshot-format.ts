@@ -9,6 +9,7 @@ import {
 } from "../../gen/mesh/v1/snapshot.js";
 import type { CommittedEntry } from "./committed-entry.js";
 import { decodeBatch } from "./entry-codec.js";
+import { RETIRED_TABLES } from "../old-formats/snapshots.js";
 import { VersionTooNew } from "./mesh-version.js";
 import type { ReplicatedTable } from "./replicated-tables.js";
 import { OLDEST_STATE_LAYOUT } from "../old-formats/snapshots.js";
@@ -213,6 +214,7 @@ export async function readTables(
     if ($case === "header") {
       header = value;
     } else if ($case === "table") {
+      if (RETIRED_TABLES.includes(value.name)) continue;
       const tableRecords = records.get(value.name);
       if (tableRecords === undefined) {
         throw new VersionTooNew(`the table ${value.name} of the snapshot`, undefined);

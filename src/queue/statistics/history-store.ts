@@ -174,7 +174,6 @@ export class HistoryStore {
       all: seriesOf(SERIES.all, frames),
       queues: select(SERIES.queue),
       types: select(SERIES.type),
-      isHistory: true,
     };
   }
 

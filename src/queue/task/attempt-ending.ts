@@ -32,8 +32,6 @@ export const PROCESS_EXITED = "the worker's process exited or closed all its con
 /** A BullMQ job may be allowed many stalls, so its delay doubles only after this many. */
 const STALLS_PER_DOUBLING = 20;
 
-const OLD_WORKER_DELAY_MS = 2_000;
-
 const UNDOS_SKIPPED: Dead = {
   error: {
     name: STOPPED_ERROR,
@@ -213,12 +211,6 @@ export function endingOfLoss(
 /** The node is alive and has abandoned the attempt, so the task is reassigned immediately. */
 export function endingOfRevocation(running: RunningTask): Extract<Ending, { kind: "release" }> {
   return release(running, AttemptOutcome.HANDED_BACK, LEASE_REVOKED, 0);
-}
-
-/** The delay gives an upgraded worker a chance, and limits the cost while there is none. */
-export function endingOfOldWorker(running: RunningTask, nowMs: number): Ending {
-  const cause = "its steps need a worker of a later release than 0.6: upgrade the worker";
-  return release(running, AttemptOutcome.HANDED_BACK, cause, nowMs + OLD_WORKER_DELAY_MS);
 }
 
 /**

@@ -12,7 +12,6 @@ import {
 import { isName, isUlid, NAME_RULE } from "../../contract/input/identifiers.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
-import { notUpgraded, VERSION_9 } from "../../contract/input/mesh-versions.js";
 import {
   NUMBERED_PREFIX_LENGTH,
   TRANSACTION_LIMITS as LIMITS,
@@ -51,7 +50,6 @@ const NUMBER_PADDING = "0000000000";
 
 export interface TransactionContext {
   readonly nowMs: number;
-  readonly version: number;
   readonly defaults: SubmissionDefaults;
   /** The queues that the caller may access. Undefined for all. */
   readonly within: readonly string[] | undefined;
@@ -154,16 +152,11 @@ class Definer {
   /** Every node applies a reset, so nothing that only Redis knows may prevent the transaction. */
   #checkResets(paths: string): void {
     const { conditions, attempt } = this.#transaction;
-    this.#requireVersion9("resets");
     const isCertain = conditions.length === 0 && attempt === undefined;
     requireThat(isCertain, "resets", "cannot be combined with conditions or attempt");
     checkLimitPaths(paths, "resets");
     this.#footprint.items += RESET_ITEMS;
     this.#footprint.bytes += paths.length;
-  }
-
-  #requireVersion9(field: string): void {
-    if (this.#context.version < VERSION_9) throw notUpgraded(field, VERSION_9);
   }
 
   /** The leader fills in the times when it proposes the transaction. */
@@ -282,7 +275,6 @@ class Definer {
 
   #defineEach(each: EachChange, depth: number): EachChange {
     const { state, total = 1, limit, cursor, type, list } = each;
-    this.#requireVersion9("each");
     requireThat(this.#transaction.attempt === undefined, "each", "cannot be combined with attempt");
     checkStates([state], "each.state");
     if (type !== "") checkType(type);
@@ -429,8 +421,6 @@ class Definer {
     switch (kind?.$case) {
       case "task":
         this.#checkTask(kind.value.task, "condition.task");
-        for (const field of ["started", "maxStamp", "ranked", "related"] as const)
-          if (kind.value[field] !== undefined) this.#requireVersion9(`condition.${field}`);
         if (kind.value.otherParentThan)
           this.#checkTask(kind.value.otherParentThan, "condition.otherParentThan");
         return;

@@ -17,25 +17,21 @@ import {
 } from "../../gen/mesh/v1/workflow.js";
 import { isUlid } from "../../contract/input/identifiers.js";
 import { stringOf } from "../../contract/input/json-parts.js";
-import { isWakeEvent, MARKER } from "../old-formats/worker-names.js";
 import { MAX_VALUE_BYTES, tooLargeRule } from "../../contract/input/value-limits.js";
 
 const NAME_RULE = `must have 1 to ${STEP_LIMITS.nameLength} characters and no control characters`;
-const UNDOABLE_RULE = `must start with "${MARKER.undoable}" if kind is UNDOABLE`;
+const PREFIX_RULE = `must not start with "${RESERVED_STEP_PREFIX}"`;
 const SCOPE_RULE = `must have at most ${STEP_LIMITS.scopeLength} characters`;
 const DIGEST_RULE = `must have at most ${STEP_LIMITS.digestLength} characters`;
 const DURATION_RULE = `must be at most ${SUBMISSION_LIMITS.aheadMs} ms (ten years)`;
 
 /** @throws QueueError "invalid_field" */
-export function checkStep(step: StepWrite): void {
-  const { kind, fact, value } = step;
-  requireThat(
-    (kind === StepKind.FACT) === (fact !== undefined),
-    "fact",
-    "must be set if, and only if, kind is FACT",
-  );
-  if (fact === undefined) checkOldStep(step);
-  else checkFact(fact, value);
+export function checkStep({ kind, fact, value }: StepWrite): void {
+  if (kind !== StepKind.FACT || fact === undefined) {
+    const message = "a step needs the kind FACT and a fact: upgrade the worker";
+    throw new QueueError("invalid_field", message, { field: "fact" });
+  }
+  checkFact(fact, value);
 }
 
 function checkFact(fact: Fact, value: string): void {
@@ -93,43 +89,18 @@ export function checkResolution({ step, done, value }: Resolution): void {
   checkValue(step, value, "resolution.value");
 }
 
-/** A write of release 0.6. */
-function checkOldStep({ kind, name, value, durationMs }: StepWrite): void {
-  const isWait = kind === StepKind.SLEEP || kind === StepKind.EVENT;
-  const isUndoable = kind === StepKind.UNDOABLE;
-  requireThat(
-    isWait || isUndoable || kind === StepKind.RUN,
-    "kind",
-    "must be FACT, RUN, SLEEP, EVENT or UNDOABLE",
-  );
-  requireThat(!isUndoable || name.startsWith(MARKER.undoable), "name", UNDOABLE_RULE);
-  requireThat(!isWait || value === "", "value", "must be empty for a wait");
-  requireThat(
-    kind !== StepKind.SLEEP || durationMs !== undefined,
-    "durationMs",
-    "is required for a sleep",
-  );
-  requireThat((durationMs ?? 0) <= SUBMISSION_LIMITS.aheadMs, "durationMs", DURATION_RULE);
-  checkName(name);
-  checkValue(name, value);
-}
-
 /** @throws QueueError "invalid_field" */
 export function checkEvent(name: string, value: string): void {
-  checkName(name);
-  const isStepResult = name.startsWith(MARKER.late);
+  requireThat(isStepName(name), "name", NAME_RULE);
+  requireThat(!name.startsWith(RESERVED_STEP_PREFIX), "name", PREFIX_RULE);
   const [bytes, maxBytes] = [Buffer.byteLength(value), STEP_LIMITS.eventValueBytes];
-  if (bytes > maxBytes && !isStepResult) {
+  if (bytes > maxBytes) {
     throw invalidValue(
       name,
       `has ${bytes} bytes, but the limit is ${maxBytes}: store it elsewhere and pass a reference`,
     );
   }
   checkValue(name, value);
-}
-
-function checkName(name: string): void {
-  requireThat(isStepName(name), "name", NAME_RULE);
 }
 
 function checkValue(name: string, value: string, field = "value"): void {
@@ -147,7 +118,7 @@ function checkValue(name: string, value: string, field = "value"): void {
   );
 }
 
-/** In release 0.6, a wait for children has no name, so errors name the marker that has its outcome. */
+/** In a task without facts, a wait for children has no name, so errors name the marker that has its outcome. */
 const CHILDREN_WAIT = new RegExp(`^${RESERVED_STEP_PREFIX}(children|counted)(:\\d+)+$`);
 
 /** @throws QueueError "invalid_field" */
@@ -156,7 +127,7 @@ export function checkFromStep(name: string, dependents = false): void {
   requireThat(
     !name.startsWith(RESERVED_STEP_PREFIX) || CHILDREN_WAIT.test(name),
     "fromStep",
-    `must not start with "${RESERVED_STEP_PREFIX}"`,
+    PREFIX_RULE,
   );
   requireThat(
     !dependents,
@@ -171,7 +142,7 @@ export function checkEventId(name: string, eventId: string): void {
   requireThat(
     isQueueable(name),
     "name",
-    `must have at most ${STEP_LIMITS.queuedNameLength} UTF-16 code units and not start with "${RESERVED_STEP_PREFIX}" if eventId is set`,
+    `must have at most ${STEP_LIMITS.queuedNameLength} UTF-16 code units if eventId is set`,
   );
 }
 
@@ -180,14 +151,9 @@ export function unknownStepError(id: string, fromStep: string): QueueError {
   return new QueueError("invalid_field", message, { field: "fromStep" });
 }
 
-export function undoUnsupportedError(id: string): QueueError {
-  const message = `task ${id} has had a rollback, which this worker's SDK does not support: upgrade the worker, and retry the task`;
-  return new QueueError("invalid_field", message, { field: "supportsUndo" });
-}
-
 /** Whether an event can be stored under a numbered form of its name. */
 export function isQueueable(name: string): boolean {
-  return name.length <= STEP_LIMITS.queuedNameLength && !name.startsWith(RESERVED_STEP_PREFIX);
+  return name.length <= STEP_LIMITS.queuedNameLength;
 }
 
 /** Why a suspension is invalid, if it is. */
@@ -202,8 +168,7 @@ export function suspensionProblem(suspension: Suspension): string | undefined {
   if (names.length + childIds.length === 0 && !children && snoozeMs === undefined) {
     return "a suspension must set sleeps, events, children or snooze_ms";
   }
-  // Only one wake event is exempt, so that the limit still bounds the size of a suspension.
-  const waitCount = Math.max(names.length - Number(events.some(isWakeEvent)), childIds.length);
+  const waitCount = Math.max(names.length, childIds.length);
   if (waitCount > STEP_LIMITS.openWaits) {
     return `a task can wait for ${STEP_LIMITS.openWaits} sleeps and events at a time, not ${waitCount}: use child tasks`;
   }

@@ -32,8 +32,8 @@ import {
   SERVICES,
   type UnaryName,
 } from "../../contract/operations.js";
-import { problemFrom, problemOf } from "../transport/status.js";
-import { MINIMUM_VERSION, notUpgraded } from "../../contract/input/mesh-versions.js";
+import { problemOf } from "../transport/status.js";
+import { MINIMUM_VERSION } from "../../contract/input/mesh-versions.js";
 
 /** Per-call limits that override the defaults. */
 export interface CallLimits {
@@ -199,30 +199,26 @@ export class MeshCaller {
     // Concurrent calls share the lookup, which keeps their order.
     await this.#leaders.lookUp();
     if (this.#leaders.version < MINIMUM_VERSION) {
-      const read = this.readVersion({ retryForMs: msUntil(deadlineMs), signal });
+      const read = this.waitForMinimumVersion({ retryForMs: msUntil(deadlineMs), signal });
       await (repeat === "none" ? read : read.catch(throwNotAccepted));
     }
     return this.#send({ ...operation, retryForMs: msUntil(deadlineMs) });
-  }
-
-  /** @throws MeshRejection "not_upgraded", or as `call` does */
-  async requireVersion(required: number, field: string, limits: CallLimits = {}): Promise<void> {
-    if (this.#leaders.version >= required) return;
-    const version = await this.readVersion(limits).catch(throwNotAccepted);
-    if (version < required) throw new MeshRejection(problemFrom(notUpgraded(field, required)));
   }
 
   /**
    * Waits for the minimum version, which a mesh that is starting has yet to reach.
    * @throws MeshRejection "not_upgraded", or as `call` does
    */
-  async readVersion({ retryForMs = this.#retryForMs, signal }: CallLimits): Promise<number> {
+  async waitForMinimumVersion({
+    retryForMs = this.#retryForMs,
+    signal,
+  }: CallLimits): Promise<void> {
     const deadlineMs = performance.now() + retryForMs;
     for (;;) {
       const limits = { retryForMs: msUntil(deadlineMs), signal };
       const cluster = await this.invoke("getCluster", { withoutCounts: true }, limits);
       this.#leaders.learn(cluster);
-      if (cluster.version >= MINIMUM_VERSION) return cluster.version;
+      if (cluster.version >= MINIMUM_VERSION) return;
       if (performance.now() >= deadlineMs) throw belowMinimumError(cluster);
       await sleep(VERSION_POLL_MS);
       signal?.throwIfAborted();

@@ -30,12 +30,11 @@ import {
   WAIT_SLACK_MS,
 } from "./fixed-limits.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
-import { MINIMUM_VERSION, VERSION_9 } from "../../contract/input/mesh-versions.js";
+import { MINIMUM_VERSION } from "../../contract/input/mesh-versions.js";
 import { unavailable } from "./mesh-rejection.js";
 import { readNodeLog } from "./node-log.js";
 import { requirePresent } from "./responses.js";
 import { batchSender, SubmissionBatcher, type SubmissionTracing } from "./submission-batcher.js";
-import { version9OptionOf, withVersionCheck } from "./submission-versions.js";
 import { needsRedis } from "./submission-lanes.js";
 import type { RecentSubmissions } from "./recent-submissions.js";
 import { submitIndividually, type SubmitAll, type SubmitOutcome } from "./submission-outcome.js";
@@ -96,14 +95,9 @@ export class MeshCalls {
     return this.#caller.outage;
   }
 
-  /** The mesh version that a node has last reported. The mesh may have been upgraded since. */
-  get version(): number {
-    return this.#deps.leaders.version;
-  }
-
   #openLane(maxWaitMs: number): Lane {
     const { recent, spans } = this.#deps;
-    const send = withVersionCheck(batchSender(this.#caller), this.#caller);
+    const send = batchSender(this.#caller);
     const batcher = new SubmissionBatcher(spans?.wrapSend(send) ?? send, {
       maxWaitMs,
       outage: this.outage,
@@ -138,8 +132,6 @@ export class MeshCalls {
     request: RequestOf<Name>,
     limits?: CallLimits,
   ): Promise<ResponseOf<Name>> {
-    const field = version9FieldOf(name, request);
-    if (field !== undefined) await this.#caller.requireVersion(VERSION_9, field, limits);
     const invoke = (): Promise<ResponseOf<Name>> => this.#caller.invoke(name, request, limits);
     const { right, scans }: RpcRow = RPCS[name];
     if (right !== "read") return invoke();
@@ -148,11 +140,10 @@ export class MeshCalls {
   }
 
   /** Like a wait for a result, it holds no slot. @throws MeshRejection */
-  async readStreams(
+  readStreams(
     request: RequestOf<"readStreams">,
     signal: AbortSignal,
   ): Promise<ResponseOf<"readStreams">> {
-    await this.#caller.requireVersion(VERSION_9, "stream", { signal });
     const tryMs = request.waitMs + WAIT_SLACK_MS;
     return this.#caller.invoke("readStreams", request, { signal, tryMs });
   }
@@ -254,8 +245,6 @@ export class MeshCalls {
     limits: CallLimits = {},
   ): Promise<SubmitTaskResponse[]> {
     const { recent, spans } = this.#deps;
-    const option = version9OptionOf(tasks);
-    if (option !== undefined) await this.#caller.requireVersion(VERSION_9, option, limits);
     const sender = { caller: this.#caller, sender: this.#atomicSender };
     const batch = new GatheredBatch(tasks.length, (items) => sendAtomic(sender, items, limits));
     const responses = tasks.map((task, position) => {
@@ -369,7 +358,7 @@ export class MeshCalls {
     this.#deps.leaders.learn(cluster);
     // Without a leader, a node may not have applied its log yet.
     if (cluster.leaderAddress !== "" && cluster.version < MINIMUM_VERSION)
-      await this.#caller.readVersion(limits);
+      await this.#caller.waitForMinimumVersion(limits);
   }
 
   /**
@@ -390,17 +379,4 @@ export class MeshCalls {
         }
       : {};
   }
-}
-
-/** A node of release 0.6 ignores these fields, so it could change more than the caller has selected. */
-function version9FieldOf(name: UnaryName, request: object): string | undefined {
-  const { ifRevision, asOfMs }: { readonly ifRevision?: number; readonly asOfMs?: number } =
-    request;
-  if (ifRevision !== undefined) return "ifRevision";
-  if (name === "previewTasks") return "preview";
-  if ((RPCS[name] as RpcRow).sinceVersion9 === true) return name;
-  if (name === "putSchedule") return version9OptionOf([(request as RequestOf<typeof name>).task]);
-  if (name === "syncSchedules")
-    return version9OptionOf((request as RequestOf<typeof name>).schedules.map(({ task }) => task));
-  return asOfMs === undefined ? undefined : "asOfMs";
 }

@@ -23,7 +23,7 @@ export function unavailable(code: string, message: string, cause?: unknown): Mes
 }
 
 export function meshTooOldMessage(version: number): string {
-  return `this SDK requires mesh version ${MINIMUM_VERSION} (taskmesh 0.6.0), but the mesh has version ${version}: upgrade and start every node first`;
+  return `this SDK requires mesh version ${MINIMUM_VERSION} (taskmesh 0.7.0), but the mesh has version ${version}: upgrade and start every node first`;
 }
 
 /** Marks a failure after which a write is known to have had no effect. */

@@ -42,7 +42,7 @@ export interface WatchRequest {
   readonly type: string;
   /** Only tasks of this queue. Empty means any. */
   readonly queue: string;
-  /** Only tasks of these queues. A node of release 0.6 may ignore it. */
+  /** Only tasks of these queues. */
   readonly queues?: WatchTasksRequest["queues"];
   /** The first change to send. Undefined means from now on. */
   readonly from: WatchPosition | undefined;

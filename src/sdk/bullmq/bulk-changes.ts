@@ -1,6 +1,5 @@
 // Changes or removes all the jobs in a state, or the whole queue. The mesh does so without sending the jobs here, one
 // page per transaction. It leaves the jobs whose change depends on their envelope, and only those are then read.
-import { VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import type { FoundTask, TaskRange } from "../../gen/mesh/v1/query.js";
 import { TaskState, TaskStatus } from "../../gen/mesh/v1/task.js";
@@ -72,13 +71,8 @@ function forEachJob(
   };
 }
 
-/** Applies changes to each job in a range, and returns their reports. Undefined if the mesh cannot do that yet. */
-async function changeEach(
-  queue: MeshQueue,
-  range: Range,
-  ...changes: Change[]
-): Promise<Report[] | undefined> {
-  if (queue.session.meshVersion < VERSION_9) return undefined;
+/** Applies changes to each job in a range, and returns their reports. */
+async function changeEach(queue: MeshQueue, range: Range, ...changes: Change[]): Promise<Report[]> {
   const reports: Report[] = [];
   let cursor: Buffer | undefined;
   do {
@@ -89,8 +83,8 @@ async function changeEach(
   return reports;
 }
 
-function isDone(reports: readonly Report[] | undefined): boolean {
-  return reports?.every(({ tag }) => tag !== TAG.unread) ?? false;
+function isDone(reports: readonly Report[]): boolean {
+  return reports.every(({ tag }) => tag !== TAG.unread);
 }
 
 /** Moves every job in a state to waiting, behind the others of its priority. */
@@ -224,13 +218,13 @@ async function removeOldest(
     stopWhen([...IS_PLAIN, ...isUnstarted], report(TAG.kept)),
     report(TAG.unread, CURRENT),
   );
-  const left = reports?.filter(({ tag }) => tag !== TAG.removed).length ?? limit;
+  const left = reports.filter(({ tag }) => tag !== TAG.removed).length;
   const read = isDone(reports)
     ? []
-    : await readAndRemove(queue, { ...range, end: left < Infinity ? left - 1 : -1 }, untilMs);
+    : await readAndRemove(queue, { ...range, end: left - 1 }, untilMs);
   // The reports have the order of the list. Jobs that have joined it since then come last.
   const late = new Set(read);
-  const ids = (reports ?? [])
+  const ids = reports
     .filter(({ tag, value }) => tag === TAG.removed || late.delete(value))
     .map(({ value }) => value);
   ids.push(...late);
@@ -264,7 +258,6 @@ async function variableDeletions(queue: MeshQueue, limit?: number): Promise<Chan
 
 /** Obliterates a queue in one log entry. Returns false unless it is small and has only jobs that are not active. */
 async function obliterateSmall(queue: MeshQueue): Promise<boolean> {
-  if (queue.session.meshVersion < VERSION_9) return false;
   const firstOf = async (state: TaskState): Promise<readonly FoundTask[]> => {
     for await (const page of queue.pages({ state, limit: SMALL_QUEUE })) return page;
     return [];

@@ -1,5 +1,4 @@
 // Removes a job with its children.
-import { VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { TaskState } from "../../gen/mesh/v1/task.js";
 import type { Change, Condition, TaskRef } from "../../gen/mesh/v1/transaction.js";
 import { deleteTask, edit, exists, inState, not, stopWhen, when } from "./changes.js";
@@ -96,7 +95,7 @@ export async function removeJob(
   jobId: string,
   withChildren: boolean,
 ): Promise<boolean> {
-  if (queue.session.meshVersion >= VERSION_9 && (await removeUnread(queue, jobId))) return true;
+  if (await removeUnread(queue, jobId)) return true;
   for (;;) {
     const job = await queue.findJob(jobId);
     if (job === undefined) return true;

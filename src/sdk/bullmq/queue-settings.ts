@@ -1,7 +1,6 @@
 // BullMQ's queue-wide settings, as the pause and the limits of the mesh's queue. They apply only to the type of its
 // jobs, because other applications can use the same queue. A setting for the whole queue is BullMQ's to change only
 // if the queue has no other work.
-import { VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { QueueLimits } from "../../gen/mesh/v1/queue.js";
 import { unsupported } from "./errors.js";
 import type { MeshQueue, QueueStatus } from "./mesh-queue.js";
@@ -78,10 +77,8 @@ export async function setPaused(queue: MeshQueue, isPaused: boolean): Promise<vo
   const { session, meshName: name, taskType: type } = queue;
   const event = { event: isPaused ? "paused" : "resumed" };
   const request = { name, type, notice: JSON.stringify([event]) };
-  if (isPaused || session.meshVersion >= VERSION_9) {
-    const { published } = await session.change(isPaused ? "pauseQueue" : "resumeQueue", request);
-    if (published === true) return;
-  }
+  const { published } = await session.change(isPaused ? "pauseQueue" : "resumeQueue", request);
+  if (published === true) return;
   if (!isPaused && isForAll(await queue.status(), "paused") && (await hasOtherWork(queue))) return;
   await queue.transact([queue.publish(event)]);
   if (!isPaused) await session.change("resumeQueue", { name });

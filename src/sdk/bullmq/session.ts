@@ -101,11 +101,6 @@ export class Session {
     throw new TypeError(`priority must be an integer from 0 to 2097151, but is ${rank}`);
   }
 
-  /** See `MeshCalls.version`. */
-  get meshVersion(): number {
-    return this.#connection.mesh.version;
-  }
-
   get isClosed(): boolean {
     return this.#isClosed;
   }

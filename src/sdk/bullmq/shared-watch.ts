@@ -199,7 +199,7 @@ export class SharedWatch {
   }
 }
 
-/** Asks for all queues if there are too many to list. Release 0.6 ignores the list, and also sends all. */
+/** Asks for all queues if there are too many to list. */
 function requestOf(queues: string[], from: WatchPosition): WatchRequest {
   const request = { ids: [], type: "", queue: "", from, notices: true };
   if (queues.length === 1) return { ...request, queue: queues.join() };

@@ -2,7 +2,6 @@
 // transaction, which the attempt's fence guards.
 import type { KeepJobs, MoveToWaitingChildrenOpts } from "bullmq";
 import { MAX_PRIORITY } from "../../contract/input/define-task.js";
-import { VERSION_9 } from "../../contract/input/mesh-versions.js";
 import { TRANSACTION_LIMITS } from "../../contract/input/transaction-limits.js";
 import { type TaskError, TaskState } from "../../gen/mesh/v1/task.js";
 import type { AttemptEnd, Change, TaskRef, TrimChange } from "../../gen/mesh/v1/transaction.js";
@@ -175,7 +174,7 @@ export class Transitions {
     // Only the mesh knows whether the job has a priority now, and that matters only for a place at the front.
     const isRanked = exists(this.#ref, { ranked: true });
     const placing =
-      (isLifo || !fields) && this.#queue.session.meshVersion >= VERSION_9
+      isLifo || !fields
         ? when([], stopWhen([isRanked], place(1)), place(0))
         : place(priorityOf(job));
     const event = { event: "waiting", jobId: job.id, prev: "active" };

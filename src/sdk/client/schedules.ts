@@ -279,7 +279,7 @@ export class Schedules<Types extends TaskTypes> {
       paused: paused ?? false,
       resume: paused === false || undefined,
       misfire: MISFIRES[misfire],
-      clear: { startAt: true, endAt: true, limit: true, taskOptions: true },
+      clear: { startAt: true, endAt: true, limit: true },
     };
   }
 

@@ -30,14 +30,12 @@ import {
   type MeshResponse,
   type MeshRequest,
   ABORTED_RESPONSE,
-  NOT_UPGRADED,
   type RelatedPage,
   type RelatedRequest,
   type StoredResult,
 } from "../attempts/mesh-requests.js";
 import type { LateFact } from "../attempts/executor/handler-place.js";
 import type { KnownChild, SyncWorkflowResponse } from "../../gen/mesh/v1/workflow.js";
-import { pause } from "../attempts/real-time.js";
 import { MAX_VALUE_BYTES } from "../../contract/input/value-limits.js";
 
 /** How long an internal error, which may be permanent, is retried. It also limits a late fact. */
@@ -46,8 +44,6 @@ const RETRY_FOR_MS = 30_000;
 const MAX_RESULTS_BYTES = 4 * MAX_VALUE_BYTES;
 /** Minimum delay between retries. */
 const RETRY_MS = 200;
-/** How long a task keeps its slot before it is handed back to a mesh that is being upgraded. */
-const UPGRADE_WAIT_MS = 2_000;
 const RELATIONS = {
   children: TaskRelation.CHILDREN,
   descendants: TaskRelation.DESCENDANTS,
@@ -82,11 +78,6 @@ type RequestingTask = Pick<
 >;
 
 export class HandlerCalls {
-  /**
-   * Whether the mesh is known to store journals. Until then, first attempts read theirs too, because a step would
-   * otherwise take effect before its fact is rejected.
-   */
-  hasJournals = false;
   readonly #mesh: MeshAccess;
   readonly #steps: Batcher<StepWrite, undefined>;
   /** Log index of each attempt's newest child. A list that missed it would be incomplete. */
@@ -128,7 +119,6 @@ export class HandlerCalls {
       const problem = error instanceof RefusedError ? error : toProblem(error);
       const { code, message, field = "" } = problem;
       const retryAfterMs = problem instanceof RefusedError ? 0 : problem.retryAfterMs;
-      if (code === NOT_UPGRADED) await pause(UPGRADE_WAIT_MS, signal);
       return { kind: "refused", code, message, field, retryAfterMs };
     }
   }
@@ -202,7 +192,6 @@ export class HandlerCalls {
     const read = (cursor: string): Promise<SyncWorkflowResponse> =>
       withRetries(signal, () => this.#mesh.syncWorkflow({ id, fence, cursor, isRefresh }, signal));
     const state = await read("");
-    this.hasJournals = true;
     for (let page = state; page.nextCursor !== "";) {
       page = await read(page.nextCursor);
       state.calls = state.calls.concat(page.calls);
@@ -301,8 +290,7 @@ async function withRetries<T>(signal: AbortSignal, call: () => Promise<T>): Prom
       const problem = toProblem(error);
       const hasTime =
         problem.code !== INTERNAL_CODE || performance.now() - startedAtMs < RETRY_FOR_MS;
-      const isTemporary =
-        isTransient(problem) && problem.code !== NOT_UPGRADED && problem.field !== WRITER_FIELD;
+      const isTemporary = isTransient(problem) && problem.field !== WRITER_FIELD;
       if (!isTemporary || !hasTime) throw error;
       await sleep(Math.max(RETRY_MS, problem.retryAfterMs), undefined, { signal });
     }

@@ -383,7 +383,6 @@ export class WorkerAgent {
       maxAttempts: assignment.maxAttempts,
       backoff: assignment.backoff,
       resumed: assignment.resumed,
-      mayLackJournals: !this.#calls.hasJournals,
       timeoutMs: definition.timeoutMs,
       traceparent: definition.traceparent,
       tracestate: definition.tracestate,

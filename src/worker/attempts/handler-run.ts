@@ -67,7 +67,7 @@ export class HandlerRun implements WriterScope {
       store: this.mesh,
       taskId,
       defaults: { maxAttempts, backoff: backoff && { ...backoff, type } },
-      isResumed: assignment.resumed === true || assignment.mayLackJournals === true,
+      isResumed: assignment.resumed === true,
       hasOrderedKey: assignment.hasOrderedKey === true,
       childId: (childType, identity) => childIdOf(taskId, childType, identity),
       shouldYield: () => stopOrder.isDraining,

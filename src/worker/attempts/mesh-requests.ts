@@ -113,11 +113,6 @@ export const ABORTED_RESPONSE: MeshResponse = {
   retryAfterMs: 0,
 };
 
-export const NOT_UPGRADED = "not_upgraded";
-
-/** The mesh is too old for the request. Its task is handed back, so the handler must not get this error. */
-export class MeshNotUpgraded extends Error {}
-
 // MeshRequests implements the context's mesh calls in the handler's thread. It converts arguments to plain
 // data, and responses to values or errors.
 
@@ -198,8 +193,6 @@ export class MeshRequests {
     signal.throwIfAborted();
     if (response.kind === "refused" && response.code === "already_ended")
       throw new AttemptAborted("superseded");
-    if (response.kind === "refused" && response.code === NOT_UPGRADED)
-      throw new MeshNotUpgraded(response.message);
     if (response.kind === "refused") throw new MeshRequestError(response);
     if (isResponseOfKind(kind, response)) return response;
     throw new Error(`a request for ${kind} received a response of kind ${response.kind}`);

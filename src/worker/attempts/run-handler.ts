@@ -21,7 +21,6 @@ import {
 } from "./outcome.js";
 import type { TaskAssignment } from "./executor/attempt.js";
 import type { RunAttempt } from "./handler-run.js";
-import { MeshNotUpgraded } from "./mesh-requests.js";
 import { isLate, UNSTARTED_RESULT } from "./start-deadline.js";
 import { workflowOptionsOf } from "./workflow/declaration.js";
 
@@ -82,7 +81,6 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
     if (stopOrder.voidsResult) return ABORTED_RESULT;
     // Middleware cannot replace the error with which a run has ended.
     const ended = run.ending?.kind === "failed" ? run.ending : undefined;
-    if (ended?.error instanceof MeshNotUpgraded) return handedBack(ended.error.message);
     const error = ended === undefined ? thrown : ended.error;
     return run.isRejectedWrite(error) ? handedBack(REDIS_FULL) : failureResult(error, context);
   } finally {

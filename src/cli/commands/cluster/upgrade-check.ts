@@ -43,7 +43,7 @@ async function upgradeCheck(options: NodeOptions): Promise<void> {
   );
   if (tasks.length > 0)
     throw new ExitError(
-      `${tasks.length} of ${checked} cannot be converted: let workers of 0.6.0 finish them, or cancel and drop them`,
+      `${tasks.length} of ${checked} cannot be converted: let the old workers finish them before you upgrade the nodes, or cancel and drop them`,
     );
 }
 

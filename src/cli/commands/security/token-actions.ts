@@ -4,7 +4,6 @@ import { existsSync, readFileSync, rmSync } from "node:fs";
 import path from "node:path";
 import { isLoopback } from "../../../contract/input/host-port.js";
 import { isName, NAME_RULE } from "../../../contract/input/identifiers.js";
-import { notUpgraded, VERSION_9 } from "../../../contract/input/mesh-versions.js";
 import type { ListTokensResponse, Token } from "../../../gen/mesh/v1/token.js";
 import { CONFIG_FILE, type LoadedConfig } from "../../../platform/config/load.js";
 import { toHostPort } from "../../../platform/redis/endpoint.js";
@@ -67,12 +66,6 @@ export async function add(name: string, options: TokensOptions): Promise<void> {
   await withTarget(options, async (target) => {
     const { file, loaded, mesh } = target;
     const listed = isMeshToken(entry) ? MESH_ROLE : await listFrom(mesh);
-    if (entry.grants.some(({ role }) => role === "monitor") && !("failure" in listed)) {
-      // A process of release 0.6 could not read the token file any more.
-      const cluster = await mesh?.call("getCluster", { withoutCounts: true });
-      if (cluster !== undefined && "version" in cluster && cluster.version < VERSION_9)
-        throw new ExitError(notUpgraded("the role monitor", VERSION_9).message);
-    }
     const secret =
       options.connectionString === true ? await reachableString(target, listed, token) : token;
     const prepare = (stored: readonly StoredToken[]): readonly StoredToken[] => {

@@ -13,7 +13,12 @@ export type ListenerIdentity =
   | { readonly kind: "nobody" }
   /** Something accepts connections but does not identify itself. It may be a stalled node. */
   | { readonly kind: "silent"; readonly reason: string }
-  | { readonly kind: "node"; readonly nodeId: string; readonly meshId: string };
+  | {
+      readonly kind: "node";
+      readonly nodeId: string;
+      readonly meshId: string;
+      readonly isRetired: boolean;
+    };
 
 /** Makes one attempt, which takes up to 5 s if the address drops packets. Never rejects. */
 export async function identifyListener(
@@ -31,7 +36,9 @@ export async function identifyListener(
   const callOptions = { deadlineMs: Date.now() + RESPONSE_TIMEOUT_MS };
   const result = await callUnary(stub, { withoutCounts: true }, callOptions);
   if (result.error !== null) return { kind: "silent", reason: result.error.details };
-  return { kind: "node", nodeId: result.response.nodeId, meshId: result.response.meshId };
+  const { nodeId, meshId, nowMs } = result.response;
+  // Every release that can run alongside this one reports the log time.
+  return { kind: "node", nodeId, meshId, isRetired: nowMs === undefined };
 }
 
 function acceptsConnections(address: string): Promise<boolean> {

@@ -2,7 +2,6 @@
 // the leader.
 import type { Metadata, ServerDuplexStream } from "@grpc/grpc-js";
 import { QueueError, requireThat } from "../../../contract/errors.js";
-import { isRetiredRelease } from "../../../contract/input/mesh-versions.js";
 import {
   isWorkerName,
   isWorkerSession,
@@ -155,7 +154,6 @@ function serveWorker(
       if (kind === undefined || kind.$case === "batch" || kind.$case === "close") return;
       if (kind.$case === "hello") {
         checkWorkerHello(kind.value);
-        requireSupportedSdk(kind.value, call.metadata);
         lastHello = { ...kind.value, held: [] };
         kind.value = withinScope(kind.value);
       }
@@ -277,14 +275,6 @@ function checkBatchTypes({ batchTypes, types, slots }: ExternalWorkerHello): voi
     const waitRule = `must have a wait_ms of at most ${BATCH_LIMITS.waitMs}`;
     requireThat(waitMs <= BATCH_LIMITS.waitMs, field, waitRule);
   }
-}
-
-/** The SDKs send their release as the version. A worker in another language may send any. */
-function requireSupportedSdk({ version }: ExternalWorkerHello, metadata: Metadata): void {
-  const isSdk = /^(grpc-node|grpc-python|$)/.test(metadata.get("user-agent").join());
-  if (!isSdk || !isRetiredRelease(version)) return;
-  const message = `this worker uses taskmesh ${version}, but the mesh needs 0.6.0 or later: upgrade the SDK. If it has no SDK, add its name to hello.version`;
-  throw new QueueError("invalid_field", message, { field: "hello.version" });
 }
 
 function checkDefaults(defaults: TypeDefaults): void {

@@ -2,7 +2,6 @@
 // gateways that follow them, and reports which of those have yet to confirm a change.
 import { EventEmitter, once } from "node:events";
 import { notLeaderError, QueueError, requireThat } from "../../../contract/errors.js";
-import { notUpgraded, VERSION_9 } from "../../../contract/input/mesh-versions.js";
 import type { ChangeTokensCommand } from "../../../gen/mesh/v1/command.js";
 import type {
   AddTokenRequest,
@@ -39,7 +38,6 @@ export interface LeaderTokensParts extends TokenRosterParts {
   readonly leadership: { readonly leader: Pick<QueueLeader, "command"> | undefined };
   /** Resolves once a quorum confirms that this node leads. */
   readonly confirmLeadership: () => Promise<unknown>;
-  readonly version: () => number;
   readonly logger: Pick<Logger, "info">;
 }
 
@@ -145,9 +143,8 @@ export class LeaderTokens implements TokenOperations {
   }
 
   async #endSession(session: EndedSession): Promise<RevokeTokenResponse> {
-    const { table, version } = this.#parts;
+    const { table } = this.#parts;
     await this.#prepareChange();
-    if (version() < VERSION_9) throw notUpgraded("session", VERSION_9);
     const index = await this.#change(() => {
       const own = table.endedSessions.filter(({ owner }) => owner === session.owner);
       if (own.some(({ digest }) => digest === session.digest)) return undefined;

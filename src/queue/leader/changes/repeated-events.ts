@@ -1,7 +1,6 @@
 // Distinguishes the resend of an event from another event of the same name, whose value would be lost.
 import { QueueError } from "../../../contract/errors.js";
 import { jsonDigest } from "../../../contract/input/json-digest.js";
-import { RESERVED_STEP_PREFIX } from "../../../contract/input/request-limits.js";
 import type { SendEventRequest } from "../../../gen/mesh/v1/steps.js";
 import type { Keyspace } from "../../redis/keyspace.js";
 import { readEventValue } from "../../redis/steps/step-records.js";
@@ -10,8 +9,6 @@ import { asUnavailable } from "../../redis/api-errors.js";
 /** @throws QueueError "key_reused", "redis_unavailable" */
 export async function requireSameEvent(keyspace: Keyspace, event: SendEventRequest): Promise<void> {
   const { id, name, eventId, value } = event;
-  // A worker may report on the same step more than once.
-  if (name.startsWith(RESERVED_STEP_PREFIX)) return;
   const stored = await readEventValue(keyspace, event).catch((error: unknown) => {
     throw asUnavailable(error);
   });

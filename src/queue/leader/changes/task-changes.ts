@@ -31,7 +31,6 @@ import {
   seenFailureError,
   stoppedAncestors,
 } from "../../redis/steps/retry-rules.js";
-import { notUpgraded, VERSION_9 } from "../../../contract/input/mesh-versions.js";
 import { throwApiError } from "../../redis/api-errors.js";
 import type { QueueLeader } from "../leader.js";
 import { inferRejection, type RejectedChange, rejectionError } from "./task-rejections.js";
@@ -59,8 +58,6 @@ export interface TaskChangesOptions {
   readonly appliedWatch: AppliedIndexWatch;
   /** Added to the wait for Redis while the nodes are short of CPU time. */
   readonly slackMs: () => number;
-  /** The active mesh version. */
-  readonly version: () => number;
 }
 
 export class TaskChanges {
@@ -117,7 +114,7 @@ export class TaskChanges {
 
   /**
    * Records an operator's verdict on a call of a stopped task, and retries the task.
-   * @throws QueueError "invalid_field", "not_found", "not_retryable", "not_upgraded", or an operation's rejection
+   * @throws QueueError "invalid_field", "not_found", "not_retryable", or an operation's rejection
    */
   async resolve(request: RetryTaskRequest, verdict: Resolution): Promise<Task> {
     const { id, operation, fromStep, failed, dependents } = request;
@@ -125,7 +122,6 @@ export class TaskChanges {
     const isAlone = fromStep === undefined && failed !== true && dependents !== true;
     requireThat(isAlone, "resolution", "cannot be combined with fromStep, failed or dependents");
     checkResolution(verdict);
-    if (this.#options.version() < VERSION_9) throw notUpgraded("resolution", VERSION_9);
     const ancestors = await this.ancestorsOf([id], request);
     const stored = await this.#read((reader) => reader.getJournal(id));
     const resolution = stored === undefined ? taskNotFound(id) : resolutionOf(stored, verdict);
@@ -142,7 +138,7 @@ export class TaskChanges {
     taskIds: readonly string[],
     { within }: Pick<RetryTaskRequest, "within">,
   ): Promise<RetryCommand["ancestors"]> {
-    if (taskIds.length === 0 || this.#options.version() < VERSION_9) return undefined;
+    if (taskIds.length === 0) return undefined;
     const ids = await this.#read(async (reader) =>
       stoppedAncestors(reader, await reader.getStates(taskIds), within?.queues),
     );

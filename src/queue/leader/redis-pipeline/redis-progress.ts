@@ -10,7 +10,6 @@ import { OccurrenceResolver } from "./occurrence-resolver.js";
 import { taskSequence } from "../../state/committed-entry.js";
 import type { ScheduleTable } from "../../state/schedule-table.js";
 import { pendingFromRedis, type PendingTask } from "../../task/pending-task.js";
-import type { Affinity } from "../scheduler/affinity.js";
 import type { Backlog } from "./backlog.js";
 import type { MeteredLog } from "../scheduler/metered-log.js";
 import type { DeadlineMonitor } from "./deadline-monitor.js";
@@ -39,7 +38,6 @@ export interface RedisProgressParts {
   readonly definitions: DefinitionCache;
   readonly pending: PendingSet;
   readonly backlog: Backlog;
-  readonly affinity?: Pick<Affinity, "tryHold">;
   readonly speculativeState: SpeculativeState;
   readonly parentHolds: ParentHolds;
   readonly promotions: PromotionClock;
@@ -231,8 +229,7 @@ export class RedisProgress implements RedisSyncEvents {
       if (speculativeState.isTakenSince(task.id, outcome.index)) continue;
       const promoted = pendingFromRedis(task);
       if (promoted.place !== undefined) this.#prepareListed(promoted);
-      if (this.#parts.affinity?.tryHold(promoted) === true) this.#parts.proposalTrigger.request();
-      else pending.add(promoted, outcome.index);
+      pending.add(promoted, outcome.index);
     }
     for (const { id } of outcome.duplicates) {
       const sequence = pending.get(id)?.sequence ?? 0;

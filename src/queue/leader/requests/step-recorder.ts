@@ -2,12 +2,7 @@
 // Redis has applied its entry and returned a verdict. If the leader has seen every step of a task, it can check
 // the limits itself and acknowledges at the commit.
 import { attemptFinishedError, QueueError, taskNotFound } from "../../../contract/errors.js";
-import {
-  ITEM_CREDIT_BYTES,
-  RESERVED_STEP_PREFIX,
-  STEP_LIMITS,
-  wakeEventOf,
-} from "../../../contract/input/request-limits.js";
+import { ITEM_CREDIT_BYTES, STEP_LIMITS } from "../../../contract/input/request-limits.js";
 import { isUlid } from "../../../contract/input/identifiers.js";
 import type { RunningTask } from "../../../contract/worker-protocol.js";
 import {
@@ -18,9 +13,7 @@ import {
 } from "../../../gen/mesh/v1/steps.js";
 import type { RecordStepsRequest } from "../../../gen/mesh/v1/task_service.js";
 import type { StepVerdict } from "../../redis/apply/apply-outcome.js";
-import { isWakeEvent, MARKER } from "../../old-formats/worker-names.js";
 import { CallKind, Fact, FactType } from "../../../gen/mesh/v1/workflow.js";
-import { notUpgraded, VERSION_9 } from "../../../contract/input/mesh-versions.js";
 import { checkEvent, checkEventId, checkStep, isQueueable } from "../../task/step-rules.js";
 import type { Admission } from "./admission.js";
 import type { Reserve } from "./reserve.js";
@@ -39,26 +32,12 @@ const TASK_ID_LENGTH = 26;
 
 const OUTCOMES = [FactType.COMPLETED, FactType.FAILED, FactType.TIMED_OUT];
 
-type Budget = Record<"steps" | "stepBytes" | "events" | "eventBytes", number>;
-
-const BUDGETS: Record<"user" | "reserved", Budget> = {
-  user: {
-    steps: STEP_LIMITS.steps,
-    stepBytes: STEP_LIMITS.stepBytes,
-    events: STEP_LIMITS.events,
-    eventBytes: STEP_LIMITS.eventBytes,
-  },
-  reserved: {
-    steps: STEP_LIMITS.reservedSteps,
-    stepBytes: STEP_LIMITS.reservedStepBytes,
-    events: STEP_LIMITS.reservedEvents,
-    eventBytes: STEP_LIMITS.reservedEventBytes,
-  },
+const BUDGETS = {
+  user: { steps: STEP_LIMITS.steps, stepBytes: STEP_LIMITS.stepBytes },
+  reserved: { steps: STEP_LIMITS.reservedSteps, stepBytes: STEP_LIMITS.reservedStepBytes },
 };
 
 export interface StepRecorderParts extends Pick<LeaderParts, "table" | "onStep" | "startIndex"> {
-  /** The active mesh version. */
-  readonly version: () => number;
   readonly flowControl: Pick<FlowController, "enqueue">;
   readonly committedLog: Pick<LeaderParts["committedLog"], "appliedIndex">;
   readonly proposer: Pick<EntryProposer, "recordSteps">;
@@ -102,8 +81,6 @@ export class StepRecorder {
       const message = `steps has ${steps.length} items: send at most ${STEP_LIMITS.stepsPerCall} per call`;
       throw new QueueError("too_many_items", message, { field: "steps" });
     }
-    if (steps.some(({ kind }) => kind === StepKind.FACT) && this.#parts.version() < VERSION_9)
-      throw notUpgraded("fact", VERSION_9);
     this.#requireReady();
     admission.admitWrite();
     // A follower can apply an assignment before the leader does.
@@ -143,18 +120,15 @@ export class StepRecorder {
     if (id.length > TASK_ID_LENGTH) throw taskNotFound(`${id.slice(0, TASK_ID_LENGTH)}…`);
     this.#requireReady();
     this.#parts.admission.admitWrite();
-    // A wake event and a step's late result let a task finish, so they are accepted while Redis is full, as steps are.
-    if (!(isWakeEvent(name) && value === "") && !name.startsWith(MARKER.late))
-      this.#parts.reserve?.admit({
-        writer,
-        tasks: 0,
-        bytes: () => Buffer.byteLength(name + value),
-      });
+    this.#parts.reserve?.admit({ writer, tasks: 0, bytes: () => Buffer.byteLength(name + value) });
     const event = {
-      ...this.#eventOf(id, name, value),
+      taskId: id,
+      fence: 0,
+      kind: StepKind.EVENT,
+      name,
+      value: value || "null",
       eventId: isQueueable(name) ? (eventId ?? "") : undefined,
     };
-    const { events, eventBytes } = BUDGETS[budgetOf(event)];
     const release = await this.#parts.flowControl.enqueue({}, [creditBytesOf([event])])[0];
     const verdictOf = await this.#commit([event]).finally(release);
     switch (verdictOf(event)) {
@@ -172,29 +146,13 @@ export class StepRecorder {
       case "over-limit":
         throw overLimitError(
           name,
-          `${events} events and ${eventBytes} bytes of their values: send fewer or smaller events`,
+          `${STEP_LIMITS.events} events and ${STEP_LIMITS.eventBytes} bytes of their values: send fewer or smaller events`,
         );
     }
   }
 
-  /** Commits wake events for suspended runs. The leader generates these itself. */
-  wake(runs: readonly Pick<StepWrite, "taskId" | "fence">[]): Promise<number> {
-    const events = runs.map(({ taskId, fence }) => this.#eventOf(taskId, wakeEventOf(fence), ""));
-    return this.#parts.proposer.recordSteps(events);
-  }
-
   trackEntry({ index, steps }: ProposedEntry): void {
     steps.forEach((step, position) => this.#locations.set(step, { index, position }));
-  }
-
-  #eventOf(taskId: string, name: string, value: string): StepWrite {
-    return withBudget({
-      taskId,
-      fence: 0,
-      kind: StepKind.EVENT,
-      name,
-      value: value || "null",
-    });
   }
 
   #requireReady(): void {
@@ -285,24 +243,15 @@ export class StepRecorder {
   }
 }
 
-/** A fact's name makes a resend harmless. Redis recognizes the old marker of an undo by its name. */
+/** A fact's name makes a resend harmless. */
 function storedFormOf(step: StepWrite): StepWrite {
   const { taskId, fence, kind, value, fact } = step;
-  if (fact === undefined)
-    return withBudget(kind === StepKind.UNDOABLE ? { ...step, kind: StepKind.RUN } : step);
+  if (fact === undefined) return step;
   const name = `${fence}:${fact.type === FactType.STOPPED ? "stop" : fact.sequence}`;
   // A task that has reached its limit must still be able to roll back.
   const isCounted =
     OUTCOMES.includes(fact.type) && ![CallKind.UNDO, CallKind.ITEM].includes(fact.kind);
   return { taskId, fence, kind, name, value, fact, reserved: isCounted ? undefined : true };
-}
-
-/** Replaces the fields that only the leader may set. */
-function withBudget(step: StepWrite): StepWrite {
-  const reserved = step.name.startsWith(RESERVED_STEP_PREFIX) || undefined;
-  return step.reserved === reserved && step.eventId === undefined
-    ? step
-    : { ...step, reserved, eventId: undefined };
 }
 
 function budgetOf({ reserved }: StepWrite): keyof typeof BUDGETS {

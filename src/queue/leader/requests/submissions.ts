@@ -58,7 +58,6 @@ import {
   type SubmissionResponsesParts,
 } from "./submission-responses.js";
 import type { Verdicts } from "../redis-pipeline/verdicts.js";
-import { notUpgraded, VERSION_9 } from "../../../contract/input/mesh-versions.js";
 import { isRollback } from "../../state/assignment-rules.js";
 
 export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesParts {
@@ -77,8 +76,6 @@ export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesP
   readonly declarations: Pick<TypeDeclarations, "withDefaults">;
   /** Called for each valid submission, before it is proposed. */
   readonly onAccepted: (request: SubmitTaskRequest) => void;
-  /** The active mesh version. */
-  readonly version: () => number;
   /** Fences up to this index are from before a recovery. Default: there was none. */
   readonly recoveredIndex?: number | undefined;
   /** Converts an error into the result that the client receives. */
@@ -340,10 +337,6 @@ export class Submissions {
     return definition;
   }
 
-  get bindsDefaultsLate(): boolean {
-    return this.#parts.version() >= VERSION_9;
-  }
-
   /** Like `define`, for a type that is known. @throws QueueError "invalid_field" */
   applyDefaults(request: SubmitTaskRequest): TaskDefinition {
     const { defaults, declarations } = this.#parts;
@@ -374,15 +367,11 @@ export class Submissions {
     const id = submitted.id === "" ? ulid(nowMs) : submitted.id;
     const request = declarations.withDefaults(submitted);
     const definition = defineTask(request, id, nowMs, defaults);
-    // An earlier leader would drop it, and so store another definition.
-    if (this.#parts.version() < VERSION_9) definition.origin = undefined;
     // A child from before a recovery could depend on steps, or belong to a parent, that the recovery discarded.
     const { parentFence = Infinity } = submitted;
     if (parentFence <= recoveredIndex) throw attemptFinishedError(definition.parent, parentFence);
     this.#requireKnown(submitted, definition, "type");
     const { onDead } = request;
-    const newField = onDead ? "onDead" : definition.onParentFailure && "onParentFailure";
-    if (newField && this.#parts.version() < VERSION_9) throw notUpgraded(newField, VERSION_9);
     if (onDead !== undefined) {
       const alertRequest = alertRequestOf(onDead);
       definition.alert = this.#defineAlert(onDead);

@@ -43,7 +43,6 @@ import type { SpeculativeState } from "../scheduler/speculative-state.js";
 import { holdMsOf, type TransactionCall } from "../scheduler/transaction-queue.js";
 import type { VariableQuota } from "./variable-quota.js";
 import type { Verdicts } from "../redis-pipeline/verdicts.js";
-import { VERSION_9 } from "../../../contract/input/mesh-versions.js";
 
 const RETRY = { retryAfterMs: 100 };
 /** How long a call waits for the one before it, which may never arrive. */
@@ -56,7 +55,6 @@ const REJECTED: LoggedTransaction = { queue: "", conditions: [], ending: undefin
 
 export interface TransactionsParts
   extends KeyProberParts, Pick<AdditionTurnsParts, "monotonicMs" | "slackMs"> {
-  readonly version: () => number;
   readonly admission: Pick<Admission, "admitWrite" | "admitOperation">;
   readonly flowControl: Pick<FlowController, "enqueue">;
   readonly proposer: Pick<EntryProposer, "transact">;
@@ -102,11 +100,11 @@ export class Transactions {
     request: TransactRequest,
     toProblem: (error: QueueError) => Problem,
   ): Promise<TransactResponse> {
-    const { proposer, verdicts, version, keyring = EMPTY_KEYRING } = this.#parts;
+    const { proposer, verdicts, keyring = EMPTY_KEYRING } = this.#parts;
     const { sequence, settledThrough } = request;
     this.#checkCall(request);
     const sessionId = storedSessionOf(request);
-    const callIds = sessionId !== "" && version() >= VERSION_9 ? request.callIds : undefined;
+    const callIds = sessionId === "" ? undefined : request.callIds;
     const footprint = new Footprint();
     const defined = this.#defineAll(request, footprint);
     const transactions = defined.map((one) => (one instanceof QueueError ? REJECTED : one));
@@ -267,10 +265,9 @@ export class Transactions {
     { transactions, within }: TransactRequest,
     footprint: Footprint,
   ): (LoggedTransaction | QueueError)[] {
-    const { now, version, defaults, quota, reserve } = this.#parts;
+    const { now, defaults, quota, reserve } = this.#parts;
     const context: TransactionContext = {
       nowMs: now(),
-      version: version(),
       defaults,
       within: within?.queues,
       completeTask: this.#completeTask,

@@ -76,7 +76,7 @@ export class TypeDeclarations {
     const claim = { ...TypeDefaults.decode(new Uint8Array()), type, queue, fromClient: true };
     const items = this.#current(type, [claim, ...others]);
     if (!items.includes(claim) || items.length > MAX_RECORDED_QUEUES) return;
-    if (recorded?.recordDefaults(type, items) !== true) return;
+    recorded?.recordDefaults(type, items);
     this.#summaries.delete(type);
     this.#divideQueues(this.#parts.workers.all());
   }
@@ -135,8 +135,6 @@ export class TypeDeclarations {
         workerIds: new Set(),
         newestStartMs: 0,
       };
-      // Recorded before a worker leaves too, because the mesh version may have prevented it until now.
-      this.#record(type);
       change(declaration);
       if (declaration.workerIds.size > 0) declarations.set(key, declaration);
       else declarations.delete(key);

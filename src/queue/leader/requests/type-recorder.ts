@@ -1,6 +1,5 @@
 // Writes the types that applications declare to the log. A type counts as known even before its declaration commits.
 import { BUILTIN_TYPE_NAMES, isExternalWorker } from "../../../contract/input/identifiers.js";
-import { VERSION_9 } from "../../../contract/input/mesh-versions.js";
 import type { DeclaredType } from "../../../gen/mesh/v1/command.js";
 import type { TypeDefaults } from "../../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../../gen/mesh/v1/task_service.js";
@@ -23,8 +22,6 @@ export interface TypeRecorderParts {
   readonly table: Pick<TypeTable, "get" | "size" | "toSnapshot">;
   /** Resolves on commit, and rejects if the term ends first. */
   readonly propose: (types: DeclaredType[]) => Promise<unknown>;
-  /** The active mesh version. */
-  readonly version: () => number;
 }
 
 export class TypeRecorder {
@@ -76,12 +73,9 @@ export class TypeRecorder {
     this.#flush();
   }
 
-  /** @returns false if the mesh version does not allow it */
-  recordDefaults(name: string, items: TypeDefaults[]): boolean {
-    if (this.#parts.version() < VERSION_9) return false;
+  recordDefaults(name: string, items: TypeDefaults[]): void {
     this.#uncommitted.declare({ ...this.#get(name), name, external: true, defaults: { items } });
     this.#flush();
-    return true;
   }
 
   /**
@@ -94,8 +88,7 @@ export class TypeRecorder {
     const takesOver = isBuiltin && acceptsUnknownType === true && !this.isExternal(name);
     if (takesOver) this.#uncommitted.declare({ name, external: true });
     else if (idempotencyKey === "" || isBuiltin || this.has(name)) return false;
-    else if (this.#parts.version() >= VERSION_9)
-      this.#uncommitted.declare({ name, external: false, perQueue: true });
+    else this.#uncommitted.declare({ name, external: false, perQueue: true });
     this.#flush();
     return takesOver;
   }

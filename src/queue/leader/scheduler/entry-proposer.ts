@@ -14,13 +14,11 @@ import type { TaskDefinition } from "../../../gen/mesh/v1/task.js";
 import type { BalancerPolicy } from "../../balancing/policy.js";
 import { QueueAlarm } from "../../controls/queue-gates.js";
 import { notLeaderError, QueueError } from "../../../contract/errors.js";
-import { VERSION_9 } from "../../../contract/input/mesh-versions.js";
 import type { PendingSet } from "../../pending/pending-set.js";
 import type { Fire } from "../../schedules/schedule-clock.js";
 import { encryptBatch } from "../../../security/encryption/encrypt-commands.js";
 import { EMPTY_KEYRING, type Keyring } from "../../../security/encryption/keyring.js";
 import type { Placements } from "../../why/placements.js";
-import type { Affinity } from "./affinity.js";
 import type { CoalescingTrigger } from "./coalescing-trigger.js";
 import { commandsOfResets } from "./queue-resets.js";
 import type { SpeculativeState } from "./speculative-state.js";
@@ -88,8 +86,6 @@ export interface EntryProposerParts {
   readonly policy: BalancerPolicy;
   /** Default: no prefetch. */
   readonly credit?: PrefetchCredit;
-  /** Default: a resumed task goes to any worker. */
-  readonly affinity?: Affinity;
   /** Default: transactions are rejected. */
   readonly transactions?: TransactionQueue;
   readonly predictor?: TransactionPredictor;
@@ -268,8 +264,6 @@ export class EntryProposer {
       submits: taken.submits.map((task) => speculativeState.withPlacement(task)),
     };
     const commands = commandsOf(speculativeState.recordEntry(outgoing, index, atMs));
-    if (outgoing.operations.length > 0) this.#parts.affinity?.dropTaken();
-    this.#parts.affinity?.release(index, atMs);
     predictor?.beginEntry(index, atMs);
     predictor?.recordCommands(commands);
     const entry = new EntryTransactions(index, atMs, outgoing.submits.length);
@@ -290,9 +284,7 @@ export class EntryProposer {
         ),
       );
     if (commands.length === 0) return undefined;
-    // An earlier leader would run the tasks behind a dead one.
-    const orderedQueues =
-      this.#version < VERSION_9 ? undefined : this.#parts.orderedQueuesOf?.(commands);
+    const orderedQueues = this.#parts.orderedQueuesOf?.(commands);
     // Redis applies the rules of the version that an entry names. See old-formats/rules.ts.
     const batch = { atMs, commands, version: this.#version, orderedQueues };
     this.#append(index, batch, { ...outgoing, waiting: [...outgoing.waiting, ...entry.waiting] });
@@ -372,9 +364,8 @@ export class EntryProposer {
     const { pending, workers, policy, placements, speculativeState, proposalTrigger, now } =
       this.#parts;
     const limit = MAX_ASSIGNMENTS_PER_ENTRY;
-    const { credit, affinity } = this.#parts;
-    const batches = this.#version >= VERSION_9 ? workers.batches : undefined;
-    const match = matchTasks(pending, workers, policy, limit, atMs, credit, affinity, batches);
+    const { credit } = this.#parts;
+    const match = matchTasks(pending, workers, policy, limit, atMs, credit, workers.batches);
     const { assigns, overdue } = match;
     this.#rateLimitAlarm.set(match.opensAtMs, now());
     if (assigns.length > 0) placements.record(index, atMs, policy.name, match);

@@ -4,7 +4,6 @@ import { isIsolated } from "../../../contract/worker-protocol.js";
 import { QueueOfferPools } from "../../balancing/offer-pool.js";
 import {
   type BalancerPolicy,
-  type Candidate,
   type SlotOffer,
   hasHandler,
   isEligible,
@@ -12,7 +11,6 @@ import {
 } from "../../balancing/policy.js";
 import type { PendingSet } from "../../pending/pending-set.js";
 import type { PendingTask } from "../../task/pending-task.js";
-import type { Affinity } from "./affinity.js";
 import type { Batches } from "./batches.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 import type { PrefetchCredit } from "./prefetch-credit.js";
@@ -36,7 +34,6 @@ const NO_MATCHES: MatchResult = { assigns: [], offers: [], opensAtMs: Infinity, 
  *
  * @param atMs time of the entry that will hold the assignments
  * @param credit used only after the free slots of all workers are filled; default: no prefetch
- * @param affinity names a preferred worker, which overrides the policy if it has a free slot
  * @param batches default: every task takes a slot
  */
 export function matchTasks(
@@ -46,7 +43,6 @@ export function matchTasks(
   limit: number,
   atMs: number,
   credit?: PrefetchCredit,
-  affinity?: Pick<Affinity, "workerOf">,
   batches?: Batches,
 ): MatchResult {
   if (pending.size === 0) return NO_MATCHES;
@@ -71,20 +67,13 @@ export function matchTasks(
             limitCredit(task);
             return isRunnable(task);
           };
-    const takeSlot = (task: PendingTask): Candidate => {
-      const preferred = affinity?.workerOf(task);
-      if (preferred === undefined || preferred.running >= preferred.hello.concurrency)
-        return offers.take(task);
-      offers.takeFrom(preferred);
-      return preferred;
-    };
     const round = pending.startRound(atMs);
     const hasCapacity = (): boolean => offers.hasFreeSlot || filling?.hasOpen === true;
     for (; remaining > 0 && hasCapacity(); remaining -= 1) {
       const task = round.take(isRunnable, accept, hasCapacity);
       if (task === undefined) break;
       const joined = filling?.find(task);
-      const worker = joined?.worker ?? takeSlot(task);
+      const worker = joined?.worker ?? offers.take(task);
       const { id, hello, running } = worker;
       const assignment = assignmentOf(task);
       assignment.batch = (joined ?? filling?.open(task, worker, atMs))?.batch;

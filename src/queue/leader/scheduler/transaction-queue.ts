@@ -12,7 +12,6 @@ import type { ApplyOutcome } from "../../redis/apply/apply-outcome.js";
 import type { AssignmentTable } from "../../state/assignment-table.js";
 import { MAX_TASKS_PER_ENTRY } from "../../state/committed-entry.js";
 import type { Footprint } from "../../task/define-transaction.js";
-import type { Affinity } from "./affinity.js";
 import type { CoalescingTrigger } from "./coalescing-trigger.js";
 import type { KeyedAddition } from "./keyed-additions.js";
 import { enqueueAndWait, type Resolvers, type Waiter } from "./outgoing-commands.js";
@@ -47,7 +46,6 @@ export interface TransactionQueueParts {
   readonly speculativeState: Pick<SpeculativeState, "recordTransactionEnd">;
   readonly gates: Pick<QueueGates, "closedQueues" | "unreadQueues">;
   readonly pending: Pick<PendingSet, "remove" | "removeQueue" | "markListedMutable">;
-  readonly affinity: Pick<Affinity, "drop">;
   readonly predictor: TransactionPredictor;
   readonly proposalTrigger: Pick<CoalescingTrigger, "request">;
   readonly appliedIndex: () => number;
@@ -160,9 +158,7 @@ export class TransactionQueue {
     const { index, evicted } = outcome;
     if (evicted === undefined) return;
     this.#parts.predictor.handleOutcome(outcome);
-    const ids = new Set(evicted);
-    for (const id of ids) this.#parts.pending.remove(id);
-    if (ids.size > 0) this.#parts.affinity.drop(({ id }) => ids.has(id));
+    for (const id of evicted) this.#parts.pending.remove(id);
     const queues = this.#closing.get(index) ?? [];
     this.#closing.delete(index);
     for (const queue of queues) this.#parts.gates.closedQueues.delete(queue);
@@ -176,7 +172,7 @@ export class TransactionQueue {
    * @returns whether the backlog must be read again
    */
   redisReached(redisIndex: number, lastIndex: number): boolean {
-    const { pending, affinity, gates, predictor } = this.#parts;
+    const { pending, gates, predictor } = this.#parts;
     predictor.redisReached(redisIndex);
     for (const [index, queues] of this.#closing) {
       if (index > redisIndex) break;
@@ -189,7 +185,6 @@ export class TransactionQueue {
         index: lastIndex,
       };
       for (const queue of queues) pending.removeQueue(queue);
-      affinity.drop(({ queue }) => queues.has(queue));
     }
     if (this.#stale === undefined || this.#stale.index > redisIndex) return false;
     for (const queue of this.#stale.queues) {

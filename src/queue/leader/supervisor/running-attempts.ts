@@ -8,7 +8,6 @@ import type { CommittedLog } from "../redis-pipeline/redis-sync.js";
 import {
   type Ending,
   endingOf,
-  endingOfOldWorker,
   endingOfWorkerLoss,
   endingOfRevocation,
   endingOfShutdown,
@@ -76,9 +75,6 @@ export class RunningAttempts {
       if (running?.nodeId !== nodeId || running.fence !== report.fence) continue;
       workers.recordReport(nodeId, running.assignment.type, report);
       const ending = endingOf(running, report, rules);
-      if (ending.kind === "release" && ending.release.suspension !== undefined) {
-        ending.release.workerStartedAtMs = worker?.hello.startedAtMs;
-      }
       if (report.chunkCount !== undefined)
         (ending.kind === "finish" ? ending.finish : ending.release).chunkCount = report.chunkCount;
       if (!this.#endAttempt(running, ending) || worker === undefined) continue;
@@ -146,13 +142,6 @@ export class RunningAttempts {
       if (isReported || proposer.release(endingOfRevocation(running).release)) taskCount += 1;
     }
     return taskCount;
-  }
-
-  /** Ends an attempt whose worker cannot read the task's journal. */
-  takeBack(taskId: string, fence: number): void {
-    const running = this.#parts.table.get(taskId);
-    if (running?.fence === fence)
-      this.#endAttempt(running, endingOfOldWorker(running, this.#parts.now()));
   }
 
   /** The lease that the worker requested, but never longer than a later leader would wait. */

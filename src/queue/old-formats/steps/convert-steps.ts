@@ -98,7 +98,7 @@ function problemOf(history: History, taskId: string, reason: string): string {
   const undos = history.lastOf("undoable") < 0 ? "" : ", which runs no undos";
   return (
     `an earlier release has recorded this task, and it cannot be converted: ${reason}. ` +
-    `Retry it while only workers of 0.6.0 serve its type, or repeat it with taskmesh retry ${taskId} --from-step STEP ` +
+    `Repeat it with taskmesh retry ${taskId} --from-step STEP ` +
     `from its first step${undos}. To abandon it, drop it`
   );
 }

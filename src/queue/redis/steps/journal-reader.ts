@@ -36,7 +36,7 @@ export interface StoredJournal {
   readonly values: JournalValues;
   /** The number of records that were read. */
   readonly length: number;
-  /** If not, a worker of release 0.6 can still run the task. */
+  /** False if the task has no records, or only those of release 0.6 and earlier. */
   readonly hasFacts: boolean;
   readonly events: readonly ReceivedEvent[];
   /** The number of events, as a suspension compares it. */

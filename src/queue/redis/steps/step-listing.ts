@@ -48,7 +48,6 @@ export async function listSteps(
   const valueOf = await values.load(page.map(({ value }) => value));
   const entries = page.flatMap(({ entry }) => entry ?? []);
   return {
-    notices: [],
     steps: page.flatMap(({ step, value }) =>
       step ? { ...step, value: valueOf(value) || undefined } : [],
     ),

@@ -29,8 +29,6 @@ export interface TaskAssignment extends HandlerFields, HasStartDeadline {
   readonly backoff?: Backoff | undefined;
   /** Whether the task may have stored steps. */
   readonly resumed?: boolean | undefined;
-  /** Whether the mesh may be too old to store steps. A read before the first one finds out. */
-  readonly mayLackJournals?: boolean | undefined;
   /** 0 means no timeout. */
   readonly timeoutMs: number;
   /** W3C traceparent of the task. Empty if it is not traced. */
