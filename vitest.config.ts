@@ -33,10 +33,11 @@ function filesWithFakeClock(): string[] {
 
 /**
  * Most files share a worker and its modules, because loading the modules takes longer than running the tests.
- * These get a worker of their own: they replace the clock, or observe the first use of a module.
+ * These get a worker of their own: they replace the clock or a module, or observe the first use of a module.
  */
 const ISOLATED = [
   "test/**/presence/*.test.ts",
+  "test/e2e/mesh/old-steps.test.ts",
   "test/simulation/handlers/wrong-results.test.ts",
   "test/*/queue/leader/**/*.test.ts",
   "test/unit/security/access/early-exit.test.ts",

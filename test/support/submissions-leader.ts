@@ -8,7 +8,6 @@ import { Submissions } from "../../src/queue/leader/requests/submissions.js";
 import { Verdicts } from "../../src/queue/leader/redis-pipeline/verdicts.js";
 import { AssignmentTable } from "../../src/queue/state/assignment-table.js";
 import { DefinitionCache } from "../../src/queue/state/definition-cache.js";
-import { SUPPORTED_VERSION } from "../../src/queue/state/mesh-version.js";
 import { taskFromLog } from "../../src/queue/task/task-from-log.js";
 import { BACKOFF, NOW_MS, runningTask } from "./queue-fixtures.js";
 
@@ -53,7 +52,7 @@ export function submissionsLeader(eagerType: string): {
 
   return new Submissions({
     queues: new QueueTable(),
-    ...{ table, definitions, verdicts, now: () => NOW_MS, version: () => SUPPORTED_VERSION },
+    ...{ table, definitions, verdicts, now: () => NOW_MS },
     proposer: {
       isClosed: false,
       lastExpiry: undefined,

@@ -7,7 +7,13 @@ import {
 } from "../../../src/gen/mesh/v1/membership_service.js";
 import { buildCli, packageRoot } from "../../support/built-cli.js";
 import { MixedMesh } from "./mixed-mesh.js";
-import { LATEST_RELEASE } from "./releases.js";
+import {
+  BUILD_TIMEOUT_MS,
+  buildRelease,
+  hasHistory,
+  LATEST_RELEASE,
+  RELEASES,
+} from "./releases.js";
 
 test("an older node is not admitted, and is told to upgrade", async () => {
   buildCli();
@@ -27,3 +33,23 @@ test("an older node is not admitted, and is told to upgrade", async () => {
   expect(response.admitted).toBe(false);
   expect(response.reason).toMatch(/which n2 does not support: upgrade the node$/);
 });
+
+test.skipIf(!hasHistory)(
+  "a node does not start alongside an older one (needs the git history)",
+  { timeout: BUILD_TIMEOUT_MS },
+  async () => {
+    buildCli();
+    const olderBuild = await buildRelease(RELEASES.at(-2));
+    const mesh = await MixedMesh.create();
+    onTestFinished(() => mesh.close());
+    await mesh.startAll(olderBuild);
+    await mesh.stop("n3");
+
+    const { code, stderr } = await mesh.startNode("n3", packageRoot).end;
+
+    expect(code).toBe(1);
+    expect(stderr).toMatch(
+      /n[12] runs taskmesh .* cannot run alongside.*upgrade the mesh to 0\.7\.0/,
+    );
+  },
+);

@@ -1,13 +1,12 @@
 // The data that format 3 introduced: steps, suspended tasks and ordered keys.
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect } from "vitest";
-import { REATTACH_MS } from "../../../src/queue/leader/supervisor/suspension-recoverer.js";
-import { PROVISIONAL_MS } from "../../../src/queue/state/resumable-suspensions.js";
 import type { TaskView } from "../../support/mesh-http.js";
 import { waitFor } from "../../support/wait-for.js";
 import { type MixedMesh, WAIT_TIMEOUT_MS } from "./mixed-mesh.js";
 
 export const WORKFLOWS_PROGRAM = "workflows.mjs";
+const PROVISIONAL_MS = 66_000;
 const DAY_MS = 86_400_000;
 /** Outlasts the release's shutdown, but expires before this build opens the data. */
 const SHORT_SLEEP_MS = 5_000;
@@ -88,11 +87,11 @@ export async function startWorker(
 }
 
 /**
- * A task is woken if its worker exits soon after suspending it, which would change the recorded
+ * Up to release 0.6, a task is woken if its worker exits soon after suspending it, which would change the recorded
  * responses. No call reports the end of that period.
  */
 export function waitUntilSuspensionsAreFinal(): Promise<void> {
-  return sleep(PROVISIONAL_MS + 3 * REATTACH_MS);
+  return sleep(PROVISIONAL_MS);
 }
 
 /** Submits a short sleep and stops the release's worker, so that only this build can finish it. */

@@ -18,14 +18,6 @@ await createWorker({
       const event = await ctx.waitForEvent("approved");
       return { before, event, after: await ctx.step("after", () => build) };
     },
-    approvals: async (_, ctx) => {
-      const builds = [await ctx.step("before", () => build)];
-      for (const event of ["first", "second"]) {
-        await ctx.waitForEvent(event);
-        builds.push(await ctx.step(`after ${event}`, () => build));
-      }
-      return builds;
-    },
     parent: async (_, ctx) => {
       await ctx.submit("process", "child", { queue: "paused" });
       const { total, completed } = await ctx.waitForChildren();

@@ -45,7 +45,6 @@ describe("a worker that violates the protocol", () => {
       "a size of 1 to 909 with 11 slots",
     ],
     ["a name with a terminal escape sequence", { name: "\u001b[2J" }, "hello.name"],
-    ["the SDK of a retired release", { version: "0.5.0" }, "needs 0.6.0 or later"],
   ])("is rejected for %s, with the field's name", async (_, hello, field) => {
     const worker = connectRawWorker();
     worker.hello({ types: ["any"], ...hello });

@@ -299,14 +299,32 @@ test("invalid facts are rejected one by one, and large results take several page
   await expect(run.sync("x")).rejects.toMatchObject({ code: "invalid_cursor" });
 });
 
-test("a worker of release 0.6 loses a task that has facts, without using an attempt", async () => {
-  const first = await Run.start();
-  await first.record(CHARGED);
-  const { id, task } = await first.resume();
-  await expect(
-    call("listTaskSteps", { id, fence: task.fence, cursor: "", supportsUndo: true }),
-  ).rejects.toMatchObject({ code: "already_ended" });
-  expect((await Run.of(id)).task.attempt).toBe(1);
+test("a worker can neither record nor replay steps without facts", async () => {
+  const { id, task } = await Run.start();
+  const steps = [{ taskId: id, fence: task.fence, kind: StepKind.RUN, name: "x", value: "1" }];
+  const rejection = { code: "invalid_field", message: matching("upgrade the worker") };
+
+  expect(await call("recordSteps", { steps, queues: [] })).toMatchObject({
+    rejected: [{ problem: rejection }],
+  });
+  await expect(call("listTaskSteps", { id, fence: task.fence, cursor: "" })).rejects.toMatchObject(
+    rejection,
+  );
+});
+
+test("two parents wait for one child with a unique key, which runs once", async () => {
+  const [first, second] = [await Run.start(), await Run.start()];
+  const child = await first.submit({ id: newId(), uniqueKey: "one" });
+  const shared = { id: newId(), uniqueKey: "one" };
+  expect(await second.submit(shared)).toBe(child);
+  await first.suspend({ children: true });
+  await second.suspend({ children: true });
+
+  await (await Run.of(child)).complete();
+
+  await Run.of(first.id);
+  expect(await (await Run.of(second.id)).submit(shared)).toBe(child);
+  expect(await mesh.contradictions()).toEqual([]);
 });
 
 test("a suspended run can stop its task, which starts no rollback until it is resolved", async () => {

@@ -248,7 +248,6 @@ test("an abort reaches the step's signal and unwinds the handler, which can star
 
 test.each([
   ["too_many_items", { failure: { retryable: false, error: { name: "TaskStoppedError" } } }],
-  ["not_upgraded", { kind: "handed-back" }],
   ["forbidden", { failure: { retryable: true } }],
 ])("a fact that is rejected with %s never reaches the handler", async (code, expected) => {
   const later = vi.fn();

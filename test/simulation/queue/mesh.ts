@@ -253,12 +253,12 @@ export class Mesh {
       reads,
     });
     const workflows = new NodeWorkflowReads({
-      ...{ reader, now: time.now, version: () => machine.version.active },
+      reader,
+      now: time.now,
       waitForAcknowledged: () => reads.waitForAcknowledged(),
       leader: {
         cancel: (request) => tasks.cancel({ ...request, operation: newOperation(time.now()) }),
         retry: (request) => tasks.retry({ ...request, operation: newOperation(time.now()) }),
-        takeBack: () => Promise.reject(new Error("no simulated worker reads old steps")),
       },
     });
     return { leader, tasks, variables, reads, workflows };
@@ -266,17 +266,7 @@ export class Mesh {
 
   #leaderParts(): LeaderParts {
     const { machine } = this;
-    const {
-      table,
-      schedules,
-      queues,
-      operations,
-      drains,
-      types,
-      suspensions,
-      aborted,
-      definitions,
-    } = machine;
+    const { table, schedules, queues, operations, drains, types, aborted, definitions } = machine;
     const { time, databases, onPoint } = this.#options;
     const term = this.#term;
     const writes = this.#connect(async () => {
@@ -290,9 +280,8 @@ export class Mesh {
     return {
       ...this.#options.leader,
       ...this.writersOf(writes.client),
-      ...{ table, schedules, queues, operations, drains, types, suspensions, aborted, definitions },
+      ...{ table, schedules, queues, operations, drains, types, aborted, definitions },
       workerTable: machine.workers,
-      previousTermEndMs: machine.lastAtMs,
       startIndex: this.log.length,
       log: {
         nextIndex: () => this.log.length + this.#proposals.length + 1,

@@ -88,7 +88,6 @@ class Node extends Follower {
     const consensus = {
       machine: this.machine,
       startIndex: this.startIndex,
-      version: () => 7,
       raft: {
         status: () => ({ membership }),
         readIndex: () =>

@@ -102,7 +102,7 @@ export class SimulatedMesh {
     const membership = { voters: NODES.map((id) => ({ id })), outgoing: [], learners: [] };
     const leader = { command: (kind: Command["kind"]) => Promise.resolve(this.#commit(kind)) };
     const consensus = {
-      ...{ machine, startIndex: { index: 0 }, version: () => 7 },
+      ...{ machine, startIndex: { index: 0 } },
       raft: { status: () => ({ membership }), readIndex: () => Promise.resolve() },
       leadership: { leader, onChange: () => undefined },
     };

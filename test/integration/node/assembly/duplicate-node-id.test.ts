@@ -50,14 +50,13 @@ test("a node with an empty directory does not start under a live node's ID", asy
   await expectMembersUnchanged();
 });
 
-test("a node does not start while one of a retired release is running", async () => {
+test("a node is not taken for a retired one because of the release that it reports", async () => {
   const { meshId } = await mesh.http.cluster();
-  const record = { id: "n2", meshId, address: mesh.addressOf("n2"), version: "0.5.0" };
+  const record = { id: "n2", meshId, address: mesh.addressOf("n2"), version: "0.6.0" };
   const check = (changes: object) =>
     requireNoRetiredNode([{ ...record, ...changes } as NodeRecord], undefined);
 
-  await expect(check({})).rejects.toThrow(/n2 runs taskmesh 0\.5\.0.*upgrade the mesh to 0\.6\.0/);
-  await expect(check({ version: "0.6.0" })).resolves.toBeUndefined();
+  await expect(check({})).resolves.toBeUndefined();
   await expect(check({ address: "127.0.0.1:1" })).resolves.toBeUndefined();
 });
 

@@ -126,11 +126,3 @@ test("a task dies of crashes only once it is the only suspect, whatever maxLosse
   const statuses = await Promise.all(ids.map((id) => mesh.storedStatus(id)));
   expect(statuses).toEqual(["completed", "dead", "completed"]);
 });
-
-test("before mesh version 9, every task takes a slot", async () => {
-  mesh.version = 8;
-  attach(2, 3);
-  await submit(3);
-
-  expect(slots()).toEqual([[0], [1]]);
-});

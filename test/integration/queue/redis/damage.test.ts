@@ -90,7 +90,7 @@ test("reads keep failing after the first one has found the damage", async () => 
   await redis.del(log.keys.task("d"), log.keys.dead);
   await expect(log.reader.getTask("d")).rejects.toThrow(RedisDamaged);
   await expect(log.reader.getTask("d")).rejects.toThrow(RedisDamaged);
-  await expect(log.reader.getOldSteps("d", "")).rejects.toThrow(RedisDamaged);
+  await expect(log.reader.getJournal("d")).rejects.toThrow(RedisDamaged);
   await expect(log.reader.counts()).rejects.toThrow(RedisDamaged);
 });
 

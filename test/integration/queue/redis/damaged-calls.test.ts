@@ -96,7 +96,6 @@ function reads(): Record<string, () => Promise<unknown>> {
     "query of a listed key": () => listed.query(queries.task({ uniqueKey: LISTED_KEY.uniqueKey })),
     count: () => reader.count({ statuses: [TaskStatus.DEAD], waitLimitMs: 60_000 }),
     counts: () => reader.counts(),
-    steps: () => reader.getOldSteps("c", ""),
     journal: async () => (await reader.getJournal("c"))?.journal.calls,
     "tasks with a journal": () => reader.withJournal(["c", "p"]),
     children: related("r", TaskRelation.CHILDREN),

@@ -567,7 +567,7 @@ it("a second parent adopts the task that owns a unique key, and keeps it until t
       children: { total: 2, completed: 2, dead: 0 },
       results: [{ id: "a", result: "7" }, { id: "own" }],
     });
-    expect((await log.reader.getOldSteps("q", ""))?.page.steps).toEqual([]);
+    expect((await log.reader.getJournal("q"))?.journal.calls).toEqual([]);
   }
   const resubmitted = await first.log.append(submitted(sharedChild("c", "q")));
   expect(resubmitted.duplicates).toEqual([{ id: "c", existingId: "a" }]);

@@ -109,13 +109,9 @@ test("facts are ordered by their sequence, and a resend or a stale fence changes
   ]);
 });
 
-test("facts follow the steps of release 0.6, whose worker then gets none", async () => {
+test("facts follow the steps of release 0.6", async () => {
   const old = { taskId: "a", fence: 1, kind: StepKind.RUN, name: "x", value: "1" };
   await log.append(record(old, fact(1)));
-  expect(await log.reader.getOldSteps("a", "")).toMatchObject({
-    hasFacts: true,
-    page: { steps: [] },
-  });
   expect(await listed()).toEqual([
     ["x", "1"],
     ["s1", "1"],
@@ -150,8 +146,7 @@ test.each(["value:1", "facts"])(
   async (field) => {
     await log.append(record(fact(1, {}, LARGE)));
     await redis.hdel(log.keys.steps("a"), field);
-    const read = field === "facts" ? log.reader.getOldSteps("a", "") : listed();
-    await expect(read).rejects.toBeInstanceOf(RedisDamaged);
+    await expect(listed()).rejects.toBeInstanceOf(RedisDamaged);
   },
 );
 

@@ -1,20 +1,21 @@
 // Tests how Redis applies events, and the steps and suspensions of release 0.6 and earlier.
 import type { Redis } from "ioredis";
 import { beforeEach, describe, expect, test } from "vitest";
-import { STEP_LIMITS, wakeEventOf } from "../../../../src/contract/input/request-limits.js";
+import { STEP_LIMITS } from "../../../../src/contract/input/request-limits.js";
 import {
-  type Step,
   StepKind,
   StepStatus,
   type StepWrite,
   type Suspension,
 } from "../../../../src/gen/mesh/v1/steps.js";
 import { AttemptOutcome, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
+import { STEP_KIND } from "../../../../src/queue/redis/records/layouts.js";
+import { readPacked } from "../../../../src/queue/redis/records/message-pack.js";
+import { recordOf } from "../../../../src/queue/redis/steps/step-records.js";
 import { listSteps } from "../../../../src/queue/redis/steps/step-listing.js";
 import { type AuditFinding, RedisAudit } from "../../../../src/queue/redis/audit.js";
 import { type DumpPiece, RedisDump } from "../../../../src/queue/redis/dump.js";
 import { RedisRestorer } from "../../../../src/queue/redis/restorer.js";
-import { suspensionProblem } from "../../../../src/queue/task/step-rules.js";
 import {
   type AppliedLog,
   assign,
@@ -43,6 +44,7 @@ withFreshRedis((freshRedis, freshLog) => {
   log = freshLog;
 });
 const { signal } = new AbortController();
+const WAKE_EVENT = "taskmesh:wake:1";
 
 function step(name: string, overrides: Partial<StepWrite> = {}): StepWrite {
   return { taskId: "a", fence: 1, kind: StepKind.RUN, name, value: "1", ...overrides };
@@ -97,9 +99,30 @@ async function recordAndGetVerdicts(...steps: StepWrite[]): Promise<unknown> {
   return (await log.append(record(...steps))).stepVerdicts;
 }
 
-async function stepsOf(id: string, cursor = ""): Promise<Step[]> {
-  const { steps = [], nextCursor = "" } = (await log.reader.getOldSteps(id, cursor))?.page ?? {};
-  return nextCursor === "" ? steps : [...steps, ...(await stepsOf(id, nextCursor))];
+/** The stored records in order, before any conversion. An event that has a wait is merged into it. */
+async function stepsOf(id: string) {
+  const fields = await redis.hgetallBuffer(log.keys.steps(id));
+  const records = Object.entries(fields)
+    .filter(([field]) => /^\d+$/.test(field))
+    .map(([, packed]) => recordOf(readPacked(packed)));
+  const byKind = Map.groupBy(records, ({ kind }) => kind);
+  const find = (kind: number, name: string) => byKind.get(kind)?.find((one) => one.name === name);
+  return records.flatMap(({ kind, name, fence, value }) => {
+    if (kind === STEP_KIND.EVENT && find(STEP_KIND.WAIT, name)) return [];
+    if (kind === STEP_KIND.WAIT) value = find(STEP_KIND.EVENT, name)?.value;
+    return {
+      kind: kind === STEP_KIND.EVENT ? StepKind.EVENT : kind,
+      name,
+      fence,
+      value: value || undefined,
+    };
+  });
+}
+
+/** As operators see them. */
+async function listedSteps(id: string) {
+  const stored = (await log.reader.getJournal(id)) ?? expect.unreachable();
+  return (await listSteps(stored, 0, undefined)).steps;
 }
 
 async function audit(): Promise<AuditFinding[]> {
@@ -142,7 +165,7 @@ test("a sleep keeps its wake time, uses no attempt and clears earlier losses", a
     { attempts: 0, losses: 0, resumed: true },
   ]);
   await log.append(assign(["a"]), wakeAtMs);
-  expect(await stepsOf("a")).toMatchObject([{ status: StepStatus.COMPLETED }]);
+  expect(await listedSteps("a")).toMatchObject([{ status: StepStatus.COMPLETED }]);
   expect((await taskOf(log, "a")).suspension).toBeUndefined();
 });
 
@@ -156,7 +179,7 @@ test.each([0, 1, 2])(
       record(event("ok")),
     );
     expect((await log.append(commands)).promoted).toMatchObject([{ id: "a" }]);
-    expect(await stepsOf("a")).toMatchObject([{ status: StepStatus.COMPLETED, value: "1" }]);
+    expect(await listedSteps("a")).toMatchObject([{ status: StepStatus.COMPLETED, value: "1" }]);
     expect(await audit()).toEqual([]);
   },
 );
@@ -172,10 +195,10 @@ test("a late event does not change a timeout", async () => {
   await start("a");
   await log.append([record(wait("ok", 10)), suspend({ events: ["ok"] })]);
   await log.append([promote(9), assign(["a"])], AT_MS + 10);
-  const before = await stepsOf("a");
+  const before = await listedSteps("a");
   await log.append(record(event("ok")), AT_MS + 10);
   expect(before).toMatchObject([{ status: StepStatus.TIMED_OUT }]);
-  expect(await stepsOf("a")).toEqual(before);
+  expect((await listedSteps("a"))[0]).toEqual(before[0]);
 });
 
 test("a dead task keeps steps and events for a retry, and other finished tasks reject events", async () => {
@@ -261,29 +284,9 @@ test("the audit reports a missing record", async () => {
 
 test("a wake event resumes a task, but is not shown in its suspension", async () => {
   await start("a");
-  await log.append([record(wait("ok")), suspend({ events: ["ok", wakeEventOf(1)] })]);
+  await log.append([record(wait("ok")), suspend({ events: ["ok", WAKE_EVENT] })]);
   expect((await taskOf(log, "a")).suspension?.events).toEqual(["ok"]);
-  expect((await log.append(record(event(wakeEventOf(1))))).promoted).toMatchObject([{ id: "a" }]);
-});
-
-test("one wake event does not count toward the limit on parallel waits", () => {
-  const sleeps = Array.from({ length: STEP_LIMITS.openWaits }, (_, i) => String(i));
-  const errorOf = (...events: string[]): unknown =>
-    suspensionProblem({ sleeps, events, retries: [], childIds: [], children: false });
-  expect(errorOf(wakeEventOf(1))).toBeUndefined();
-  expect(errorOf(wakeEventOf(1), "ok")).toContain("not 1001");
-  expect(errorOf(wakeEventOf(1), wakeEventOf(2))).toContain("not 1001");
-});
-
-test("a listing has the fence of the previous run only if that run was suspended", async () => {
-  const suspendedFence = async (): Promise<unknown> =>
-    (await log.reader.getOldSteps("a", ""))?.suspendedFence;
-  await start("a");
-  expect(await suspendedFence()).toBe(0);
-  const { index } = await log.append([record(wait("ok")), suspend({ snoozeMs: 0 }), assign(["a"])]);
-  expect(await suspendedFence()).toBe(1);
-  await log.append([release("a", index), assign(["a"])]);
-  expect(await suspendedFence()).toBe(0);
+  expect((await log.append(record(event(WAKE_EVENT)))).promoted).toMatchObject([{ id: "a" }]);
 });
 
 test("reserved records have their own budgets, even after a restore", async () => {
@@ -326,8 +329,8 @@ test("reserved records have their own budgets, even after a restore", async () =
     [StepKind.RUN, "taskmesh:old"],
     [StepKind.EVENT, "z"],
   ]);
-  await log.append(suspend({ events: [wakeEventOf(1)] }));
-  expect(await log.append(record(event(wakeEventOf(1), reserved)))).toMatchObject({
+  await log.append(suspend({ events: [WAKE_EVENT] }));
+  expect(await log.append(record(event(WAKE_EVENT, reserved)))).toMatchObject({
     stepVerdicts: ["over-limit"],
     promoted: [{ id: "a" }],
   });

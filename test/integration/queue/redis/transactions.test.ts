@@ -603,15 +603,12 @@ describe("a change for each task", () => {
     expect(await mesh.task(2)).toMatchObject({ state: DEAD, rerunAfter: undefined });
   });
 
-  it("counts its changes once for each task, and needs version 9", () => {
+  it("counts its changes once for each task", () => {
     const each = change.each({ state: PENDING, limit: 50 }, [change.publish("1234"), DELETE]);
     const footprint = new Footprint();
-    const define = (version: number) =>
-      defineTransaction(transaction(QUEUE, [each]), { ...contextAt(AT_MS), version }, footprint);
 
-    define(9);
+    defineTransaction(transaction(QUEUE, [each]), contextAt(AT_MS), footprint);
     expect(footprint).toMatchObject({ items: 101, bytes: 200, closedQueues: new Set([QUEUE]) });
-    expect(() => define(8)).toThrow(expect.objectContaining({ code: "not_upgraded" }));
   });
 });
 

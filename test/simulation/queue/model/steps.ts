@@ -37,8 +37,6 @@ export class Steps {
   readonly recorded: Step[] = [];
   /** By the name of the wait that receives each, in the order of arrival. */
   readonly events = new Map<string, ReceivedEvent>();
-  /** The kind and name of every step that an owner has written, even if it was discarded since. */
-  readonly accepted = new Set<string>();
 
   /** When a sleep ends or a wait times out. Undefined if it is not recorded. */
   endOf(kind: StepKind, name: string): number | undefined {
@@ -47,7 +45,6 @@ export class Steps {
 
   record(step: StepWrite, nowMs: number): void {
     const { kind, name, durationMs = Infinity } = step;
-    this.accepted.add(`${kind} ${name}`);
     if (this.endOf(kind, name) !== undefined) return;
     if (kind !== StepKind.EVENT || !this.events.has(name))
       this.recorded.push({ ...step, endMs: nowMs + durationMs });

@@ -1,6 +1,5 @@
 // BullMQ's calls. The backend's own code builds the transactions and queries; only its connection is replaced.
 import type { JobJson, JobsOptions } from "bullmq";
-import { VERSION_9 } from "../../../../src/contract/input/mesh-versions.js";
 import type { QueryQueueRequest } from "../../../../src/gen/mesh/v1/query.js";
 import { TaskState } from "../../../../src/gen/mesh/v1/task.js";
 import type { Transaction } from "../../../../src/gen/mesh/v1/transaction.js";
@@ -42,7 +41,6 @@ function openQueue(
   const sender = client.session(random);
   const session = {
     clock: { meshTimeOf: (localMs: number) => localMs },
-    meshVersion: VERSION_9,
     rankOf: (priority = 0) => priority,
     transact: (transaction: Transaction) => sender.transact({ ...transaction, writer }),
     // `obliterate` cancels the active jobs. It also reads the settings, which other actions own.

@@ -4,7 +4,6 @@ import type { TaskReport } from "../../../../src/gen/mesh/v1/worker_service.js";
 import type { Writer } from "../../../../src/gen/mesh/v1/writer.js";
 import type { Prng } from "../../raft/prng.js";
 import type { Task } from "../model/tasks.js";
-import { check } from "../violation.js";
 import type { World } from "../world.js";
 import { maybe, message, oneOf, payload } from "./action.js";
 import { submission } from "./tasks.js";
@@ -28,25 +27,16 @@ export const suspended = (fields: Partial<Suspension>): TaskReport["outcome"] =>
   value: message(Suspension, fields),
 });
 
+/** Logs steps as a leader of release 0.6 did, because stored tasks have them. Redis rejects those that are late. */
 export const stepRecorder =
   ({ client }: World, { task, fence }: Attempt, random: Prng) =>
   async (kind: StepKind, name: string, durationMs: number | undefined): Promise<void> => {
-    const step = {
-      taskId: task.id,
-      fence,
-      kind,
-      name,
-      durationMs,
-      value: kind === StepKind.RUN ? payload(random) : kind === StepKind.UNDOABLE ? '"charge"' : "",
-    };
-    const [error] = await client.call(({ leader }) =>
-      leader.steps.record({ steps: [{ ...step }], queues: [] }),
-    );
-    check(
-      error !== undefined ||
-        task.steps.accepted.has(`${kind === StepKind.UNDOABLE ? StepKind.RUN : kind} ${name}`),
-      "response",
-      `an acknowledged step of ${task.id} is not stored`,
+    const result = name.startsWith("taskmesh:undoable:") ? '"charge"' : payload(random);
+    const value = kind === StepKind.RUN ? result : "";
+    const reserved = name.startsWith("taskmesh:") || undefined;
+    const step = { taskId: task.id, fence, kind, name, durationMs, value, reserved };
+    await client.call(({ leader }) =>
+      leader.command({ $case: "recordSteps", value: { steps: [{ ...step }] } }),
     );
   };
 

@@ -1,4 +1,4 @@
-// Workflows with undos. They share the queues of other native tasks, so every action on those reaches them.
+// Workflows with undos and without facts. They share the queues of other native tasks, so every action on those reaches them.
 import { StepKind } from "../../../../src/gen/mesh/v1/steps.js";
 import { TaskAction, TaskFilter } from "../../../../src/gen/mesh/v1/task_selection.js";
 import type { TaskReport } from "../../../../src/gen/mesh/v1/worker_service.js";
@@ -79,7 +79,7 @@ export const runSaga: Handler = async (world, attempt, random) => {
   await Promise.all([
     record(StepKind.RUN, WORKFLOW_MARKER, 1),
     record(StepKind.RUN, "load", 1),
-    record(StepKind.UNDOABLE, `taskmesh:undoable:${fence}:1:charge`, 1),
+    record(StepKind.RUN, `taskmesh:undoable:${fence}:1:charge`, 1),
     record(StepKind.RUN, "charge", 1),
   ]);
   if (random.chance(0.3)) return failure(random);

@@ -52,7 +52,7 @@ async function connectTo(nodes: TestNode[], mesh: { leader: TestNode; term: numb
         ...GetClusterResponse.decode(new Uint8Array()),
         leaderAddress: mesh.leader.address,
         term: mesh.term,
-        version: 8,
+        version: 9,
       });
   }
   const records = () => nodes.map(({ address }) => ({ id: address, address }));

@@ -1,5 +1,4 @@
 // Tests the limits and failure handling of variable calls, without a mesh.
-import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
 import { Metadata } from "@grpc/grpc-js";
 import { describe, expect, test } from "vitest";
 import type { WriteVariablesCommand } from "../../../../src/gen/mesh/v1/command.js";
@@ -45,7 +44,6 @@ function fakeLeader({ confirms = true } = {}) {
   });
   // Only the checks that precede a proposal are tested here.
   const transactions = new Transactions({
-    version: () => SUPPORTED_VERSION,
     progress: { state: { kind: "in-sync" } },
     admission: { admitWrite: () => undefined },
     now: () => 0,

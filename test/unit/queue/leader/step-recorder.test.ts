@@ -15,7 +15,10 @@ import { AssignmentTable } from "../../../../src/queue/state/assignment-table.js
 import { runningTask } from "../../../support/queue-fixtures.js";
 import { emptyOutcome } from "../../../support/queue/redis/applied-log.js";
 
-const STEP: StepWrite = { taskId: "a", fence: 1, kind: StepKind.RUN, name: "x", value: "1" };
+const STEP: StepWrite = {
+  ...{ taskId: "a", fence: 1, kind: StepKind.FACT, name: "", value: "1" },
+  fact: factOf({ type: FactType.COMPLETED, sequence: 1, kind: CallKind.STEP, name: "x" }),
+};
 const REQUEST = { steps: [STEP], queues: [] };
 const EVENT = { id: "a", name: "ok", value: "" };
 
@@ -30,7 +33,6 @@ function recorderWith(
     verdicts,
     table,
     startIndex: 1,
-    version: () => 9,
     flowControl: new FlowController({ monotonicMs: () => 0, redisLagMs: () => 0 }),
     committedLog: { appliedIndex: () => 1 },
     admission: { admitWrite: () => undefined },
@@ -53,23 +55,6 @@ test.each([
   ["over-limit", "too_many_items"],
 ] as const)("a committed step that is %s is rejected", async (verdict, code) => {
   expect(await recorderWith(verdict).record(REQUEST)).toMatchObject([{ code }]);
-});
-
-const FACT: StepWrite = {
-  ...{ ...STEP, kind: StepKind.FACT, name: "" },
-  fact: factOf({ type: FactType.COMPLETED, sequence: 1, kind: CallKind.STEP, name: "x" }),
-};
-
-test("facts wait for mesh version 9", async () => {
-  const recorder = recorderWith("stored", { version: () => 8 });
-  await expect(recorder.record({ steps: [FACT], queues: [] })).rejects.toMatchObject({
-    code: "not_upgraded",
-  });
-});
-
-test("the facts of a first attempt are acknowledged without Redis", async () => {
-  const recorder = recorderWith(undefined, { startIndex: 0 });
-  expect(await recorder.record({ steps: [FACT], queues: [] })).toEqual([undefined]);
 });
 
 test("a lost reply from Redis is not an acknowledgement", async () => {
@@ -140,7 +125,6 @@ test("the writes in flight are limited in size", async () => {
 test.each([
   ["ok", "", "invalid_field", "eventId"],
   ["😀".repeat(126), "1", "invalid_field", "at most 250"],
-  ["taskmesh:wake:1", "1", "invalid_field", "not start with"],
 ])("an event ID that cannot be honored is rejected (%#)", async (name, eventId, code, text) => {
   const sent = recorderWith("stored").sendEvent({
     ...EVENT,
@@ -151,14 +135,7 @@ test.each([
   await expect(sent).rejects.toThrow(text);
 });
 
-test.each([
-  ["taskmesh:undoable:1:1:x", undefined],
-  ["x", "invalid_field"],
-])("an undoable marker named %s", async (name, code) => {
-  const steps = [{ ...STEP, kind: StepKind.UNDOABLE, name }];
-  const [error] = await recorderWith("stored").record({
-    ...REQUEST,
-    steps,
-  });
-  expect(error?.code).toBe(code);
+test("an event cannot have the name of an internal record", async () => {
+  const sent = recorderWith("stored").sendEvent({ ...EVENT, name: "taskmesh:late:1:charge" });
+  await expect(sent).rejects.toThrow('name must not start with "taskmesh:"');
 });

@@ -24,7 +24,6 @@ import {
   taskDefinition,
   turns,
 } from "../../../support/queue-fixtures.js";
-import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
 
 function createFixture() {
   const proposed: string[] = [];
@@ -48,7 +47,6 @@ function createFixture() {
   let isClosed = false;
   const submissions = new Submissions({
     queues: new QueueTable(),
-    version: () => SUPPORTED_VERSION,
     proposer: {
       get isClosed() {
         return isClosed;

@@ -6,7 +6,6 @@ import {
   type TransactionsParts,
 } from "../../../../src/queue/leader/requests/transactions.js";
 import type { TransactionCall } from "../../../../src/queue/leader/scheduler/transaction-queue.js";
-import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
 import { problemFrom } from "../../../../src/rpc/transport/status.js";
 import { changes, transaction } from "../../../support/transactions.js";
 
@@ -19,7 +18,6 @@ function busyLeader() {
   let openWindow = (): void => undefined;
   const opened = new Promise<void>((resolve) => (openWindow = resolve));
   const transactions = new Transactions({
-    version: () => SUPPORTED_VERSION,
     now: () => 0,
     progress: { state: { kind: "in-sync" } },
     admission: { admitWrite: () => undefined },

@@ -1,7 +1,6 @@
 import { expect, test } from "vitest";
 import { TypeRecorder } from "../../../../src/queue/leader/requests/type-recorder.js";
 import { WorkerDirectory } from "../../../../src/queue/leader/scheduler/worker-directory.js";
-import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
 import { QueueMachine } from "../../../../src/queue/state/queue-machine.js";
 import { replicatedTables } from "../../../../src/queue/state/replicated-tables.js";
 import { MAX_REMEMBERED_TYPES } from "../../../../src/queue/state/type-table.js";
@@ -9,10 +8,9 @@ import { workerHello } from "../../../support/queue-fixtures.js";
 
 const EXTERNAL_WORKER_ID = "app~01234567";
 
-function recorderOf({ types: table }: QueueMachine, version = SUPPORTED_VERSION): TypeRecorder {
+function recorderOf({ types: table }: QueueMachine): TypeRecorder {
   return new TypeRecorder({
     table,
-    version: () => version,
     propose: (types) => {
       table.apply({ atMs: 0, commands: [{ kind: { $case: "declareTypes", value: { types } } }] });
       return Promise.resolve();

@@ -187,6 +187,18 @@ describe("the queue's state machine", () => {
     await expect(unknownTable).rejects.toThrow("of-tomorrow");
   });
 
+  test("skips the suspensions that an earlier release has saved", async () => {
+    const source = new QueueMachine();
+    source.apply([entry(1, NOW_MS, submit("a"), assign("a"))]);
+    const image = source.tableImage();
+    const frames = [...tableFrames("suspensions", [new Uint8Array([1])]), ...image.frames];
+    const machine = new QueueMachine();
+
+    await machine.restore(snapshotMeta(1), snapshotOf({ ...image, frames }, 1));
+
+    expect(machine.tableImage().frames).toEqual(image.frames);
+  });
+
   test("is unchanged if a snapshot's last table is corrupt or its end is missing", async () => {
     const source = new QueueMachine();
     source.apply([entry(1, NOW_MS, submit("a"), assign("a"))]);

@@ -24,7 +24,7 @@ test("a call to a CPU-starved mesh tries a second node after a timeout", async (
   const pool = { clientsFor: () => peer, discard: vi.fn() } as unknown as ClientPool;
   const peers = new Peers({ records: () => members, formation: undefined });
   const leaders = new LeaderTracker(pool, peers);
-  leaders.learn({ members, leaderAddress: "a:1", term: 1, version: 8, slackMs: 3_000 });
+  leaders.learn({ members, leaderAddress: "a:1", term: 1, version: 9, slackMs: 3_000 });
   let attempts = 0;
   const timesOutOnce: PeerStub<null, string> =
     () =>

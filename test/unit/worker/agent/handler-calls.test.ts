@@ -154,7 +154,6 @@ test("a journal is read in all its pages, and the first read shows that the mesh
         ...(cursor === "" && { nextCursor: "2", nowMs: 7 }),
       }),
   });
-  expect(calls.hasJournals).toBe(false);
 
   const response = await calls.handle(
     assignmentOf("p"),
@@ -163,5 +162,4 @@ test("a journal is read in all its pages, and the first read shows that the mesh
   );
 
   expect(response).toMatchObject({ state: { nowMs: 7, events: [{ slot: "" }, { slot: "2" }] } });
-  expect(calls.hasJournals).toBe(true);
 });

@@ -1,4 +1,4 @@
-// The step protocol of release 0.6 without an SDK, on a mesh with scoped tokens, encryption and tracing.
+// Operations on tasks whose steps release 0.6 or earlier has recorded, on a mesh with scoped tokens and encryption.
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -7,19 +7,14 @@ import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import type { StepPageJson } from "../../../src/contract/resources/step.js";
 import type { WhyJson } from "../../../src/contract/resources/why.js";
 import type { TaskToRun } from "../../../src/gen/mesh/v1/external_worker_service.js";
-import {
-  type ListTaskStepsResponse,
-  StepKind,
-  StepStatus,
-  type StepWrite,
-  type Suspension,
-} from "../../../src/gen/mesh/v1/steps.js";
+import { StepKind, type StepWrite, type Suspension } from "../../../src/gen/mesh/v1/steps.js";
 import {
   type RecordStepsResponse,
   TaskServiceClient,
   SubmitTaskRequest,
   type SubmitTaskResponse,
 } from "../../../src/gen/mesh/v1/task_service.js";
+import type { SyncWorkflowResponse } from "../../../src/gen/mesh/v1/workflow.js";
 import { RedisKeys } from "../../../src/queue/redis/keys.js";
 import { isTransient } from "../../../src/rpc/transport/call-outcome.js";
 import { isServiceError, problemOf } from "../../../src/rpc/transport/status.js";
@@ -27,19 +22,22 @@ import { withTokenHeader } from "../../../src/security/access/token-header.js";
 import { updateKeyFile, newKey } from "../../../src/security/encryption/key-file.js";
 import { buildCli, cli } from "../../support/built-cli.js";
 import { MeshHttp, type TaskView } from "../../support/mesh-http.js";
-import { OtlpReceiver } from "../../support/otlp-receiver.js";
 import { RawWorker } from "../../support/raw-worker.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { TestTokens } from "../../support/tokens.js";
 import { waitFor } from "../../support/wait-for.js";
 
+// The leader accepts the writes that an earlier one would have logged.
+vi.mock("../../../src/queue/task/step-rules.js", async (original) => ({
+  ...(await original()),
+  checkStep: () => undefined,
+}));
+
 const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-steps-"));
 const tokens = new TestTokens();
 const workerToken = tokens.add("worker", "operate:orders");
-const otherToken = tokens.add("other", "operate:mail");
 const webhookToken = tokens.add("webhook", "submit:orders", "read:orders");
 const assigned: TaskToRun[] = [];
-let receiver: OtlpReceiver;
 let mesh: TestMesh;
 let worker: RawWorker;
 let client: TaskServiceClient;
@@ -49,9 +47,6 @@ beforeAll(async () => {
   buildCli();
   const keysFile = path.join(folder, "keys.json");
   updateKeyFile(keysFile, () => [newKey(Date.now())]);
-  receiver = await OtlpReceiver.start();
-  vi.stubEnv("OTEL_TRACES_SAMPLER", "parentbased_always_off");
-  for (const [name, value] of Object.entries(receiver.environment)) vi.stubEnv(name, value);
   mesh = await startMesh({
     nodes: 1,
     tokens,
@@ -73,11 +68,9 @@ beforeAll(async () => {
 });
 
 afterAll(async () => {
-  vi.unstubAllEnvs();
   worker.close();
   client.close();
   await mesh.close();
-  await receiver.close();
   tokens.remove();
   rmSync(folder, { recursive: true, force: true });
 });
@@ -102,7 +95,6 @@ async function call<T>(token: string, send: Send<T>): Promise<T> {
 async function recordSteps(
   { taskId, fence }: TaskToRun,
   writes: Partial<StepWrite>[],
-  token = workerToken,
 ): Promise<string[]> {
   const steps = writes.map((write) => ({
     taskId,
@@ -110,21 +102,23 @@ async function recordSteps(
     kind: StepKind.RUN,
     name: "charge",
     value: "",
+    reserved: write.name?.startsWith("taskmesh:") || undefined,
     ...write,
   }));
-  const { rejected } = await call<RecordStepsResponse>(token, (metadata, done) =>
+  const { rejected } = await call<RecordStepsResponse>(workerToken, (metadata, done) =>
     client.recordSteps({ steps, queues: [] }, metadata, done),
   );
   return rejected.map(({ position, problem }) => `${position} ${problem?.code} ${problem?.field}`);
 }
 
-function listStepsForReplay(
-  { taskId: id, fence }: TaskToRun,
-  supportsUndo?: true,
-): Promise<ListTaskStepsResponse> {
+function sync({ taskId: id, fence }: TaskToRun): Promise<SyncWorkflowResponse> {
   return call(workerToken, (metadata, done) =>
-    client.listTaskSteps({ id, fence, cursor: "", supportsUndo }, metadata, done),
+    client.syncWorkflow({ id, fence, cursor: "", isRefresh: false }, metadata, done),
   );
+}
+
+async function stepsOf({ taskId }: TaskToRun): Promise<StepPageJson["steps"]> {
+  return (await mesh.http.expectOk<StepPageJson>("GET", `/tasks/${taskId}/steps`)).steps;
 }
 
 async function output(...args: string[]): Promise<string> {
@@ -143,13 +137,8 @@ function nextRun(): Promise<TaskToRun> {
   return waitFor("a task is assigned", () => assigned.shift());
 }
 
-async function startTask(headers: Record<string, string> = {}): Promise<TaskToRun> {
-  await mesh.http.call(
-    "POST",
-    "/tasks",
-    { type: "order", queue: "orders", maxAttempts: 1 },
-    headers,
-  );
+async function startTask(): Promise<TaskToRun> {
+  await mesh.http.submit({ type: "order", queue: "orders", maxAttempts: 1 });
   return nextRun();
 }
 
@@ -187,11 +176,10 @@ test("a waiting task frees its slot, and resumes with its steps after Redis is w
 
   const second = await nextRun();
   expect(second).toMatchObject({ attempt: 1, resumed: true });
-  expect((await listStepsForReplay(second)).steps).toMatchObject([
-    { value: '"secret card"' },
-    { value: '["secret yes"]' },
-  ]);
-  await expect(listStepsForReplay(first)).rejects.toThrow("no running attempt");
+  expect(await sync(second)).toMatchObject({
+    calls: [{ value: '"secret card"' }, { name: "ok" }],
+    events: [{ value: '["secret yes"]' }],
+  });
   expect(await recordSteps(first, [{ name: "late" }])).toEqual(["0 already_ended fence"]);
   expect(await complete(second)).toMatchObject({
     history: [{ outcome: "suspended" }, { outcome: "completed" }],
@@ -212,9 +200,8 @@ test("a waiting task frees its slot, and resumes with its steps after Redis is w
   expect(await mesh.contradictions()).toEqual([]);
 });
 
-test("sleeps, timeouts and snoozes resume a task, and are traced without errors", async () => {
-  const traceId = "ab".repeat(16);
-  let run = await startTask({ traceparent: `00-${traceId}-b7ad6b7169203331-01` });
+test("sleeps, timeouts and snoozes resume a task", async () => {
+  let run = await startTask();
   await recordSteps(run, [
     {},
     { kind: StepKind.SLEEP, name: "nap", durationMs: 100 },
@@ -224,52 +211,26 @@ test("sleeps, timeouts and snoozes resume a task, and are traced without errors"
     suspend(run, waits);
     run = await nextRun();
   }
-  expect((await listStepsForReplay(run)).steps.map(({ status }) => status)).toEqual([
-    StepStatus.COMPLETED,
-    StepStatus.COMPLETED,
-    StepStatus.TIMED_OUT,
+  expect((await stepsOf(run)).map(({ status }) => status)).toEqual([
+    "completed",
+    "completed",
+    "timed_out",
   ]);
   expect(await complete(run)).toMatchObject({ status: "completed", attempts: 1 });
-  await waitFor("the steps are traced", () =>
-    ["step charge", "sleep nap", "wait ok"].every((name) =>
-      receiver.of(traceId).some((span) => span.name === name),
-    ),
-  );
-  const charge = receiver.of(traceId).find(({ name }) => name === "step charge");
-  const attempt = await waitFor("the step's attempt is traced", () =>
-    receiver.of(traceId).find(({ spanId }) => spanId === charge?.parentSpanId),
-  );
-  expect(attempt.attributes).toMatchObject({ "taskmesh.attempt.outcome": "suspended" });
-  expect(receiver.of(traceId).filter(({ isError }) => isError)).toEqual([]);
   expect((await mesh.http.workers()).find(({ id }) => id.startsWith("raw"))).toMatchObject({
     failed: 0,
   });
 });
 
-test("invalid writes are rejected one by one, and the valid ones are kept", async () => {
+test("steps and events are listed in pages, without the internal ones", async () => {
   const run = await startTask();
   const url = `/tasks/${run.taskId}`;
   const largest = JSON.stringify("x".repeat(16 * 1_048_576 - 2));
   const longName = "ü/".repeat(128);
-  expect(await recordSteps(run, [{}], otherToken)).toEqual(["0 already_ended fence"]);
-  expect(
-    await recordSteps(run, [
-      { name: "" },
-      { value: "{" },
-      { value: `${largest} ` },
-      { kind: StepKind.SLEEP },
-      { kind: StepKind.EVENT, fence: 0 },
-      { name: "large", value: largest },
-      { name: "small" },
-      // Stored, but listed only for a replay.
-      { name: "taskmesh:order:1" },
-    ]),
-  ).toEqual([
-    "0 invalid_field name",
-    "1 invalid_field value",
-    "2 invalid_field value",
-    "3 invalid_field durationMs",
-    "4 already_ended fence",
+  await recordSteps(run, [
+    { name: "large", value: largest },
+    { name: "small" },
+    { name: "taskmesh:order:1" },
   ]);
   await webhook.expectOk("POST", `${url}/events/${encodeURIComponent(longName)}`);
   expect((await webhook.call("POST", `${url}/events/${"x".repeat(257)}`)).body).toMatchObject({
@@ -325,21 +286,19 @@ test("a retry from a step lists what it discards, and moved events can still be 
   );
 
   const retried = await nextRun();
-  expect((await listStepsForReplay(retried)).steps.slice(1, -1)).toMatchObject([
-    { name: "pay" },
-    { name: "m", value: "[1]" },
-    { name: "m#2", value: "[2]" },
-  ]);
+  expect(await sync(retried)).toMatchObject({
+    calls: [{ name: "pay" }],
+    events: [
+      { slot: "m", value: "[1]" },
+      { slot: "m#2", value: "[2]" },
+    ],
+  });
   await complete(retried);
 });
 
 function declareUndo(run: TaskToRun): Promise<string[]> {
   const name = `taskmesh:undoable:${run.fence}:1:charge`;
-  return recordSteps(run, [
-    { kind: StepKind.UNDOABLE, name, value: '"charge"' },
-    {},
-    { name: "taskmesh:workflow" },
-  ]);
+  return recordSteps(run, [{ name, value: '"charge"' }, {}, { name: "taskmesh:workflow" }]);
 }
 
 /** Dies of a step's final error. */
@@ -384,13 +343,7 @@ test("a cancelled task finishes only after its rollback, which further cancellat
   );
 
   const late = await submitChild(first, { queue: "mail" });
-  await expect(listStepsForReplay(run)).rejects.toThrow("upgrade the worker");
-  expect((await listStepsForReplay(run, true)).steps).toMatchObject([
-    { kind: StepKind.RUN, value: '"charge"' },
-    { name: "charge" },
-    { name: "taskmesh:workflow" },
-    { attempt: 0 },
-  ]);
+  expect((await sync(run)).rollback?.undos).toMatchObject([{ name: "charge" }]);
   suspend(run, { rolledBack: true, snoozeMs: 0 });
   expect(await finished).toMatchObject({ status: "cancelled", rollback: { state: "finished" } });
   expect((await mesh.http.task(refund)).status).toBe("pending");
