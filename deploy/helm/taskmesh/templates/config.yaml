@@ -1,5 +1,5 @@
 # Records the first settings of the release, from which later upgrades learn the defaults that it has relied on. It never
-# changes, because pods of release 0.6 mount it until they are replaced. The current settings are in the StatefulSet.
+# changes. The current settings are in the StatefulSet.
 apiVersion: v1
 kind: ConfigMap
 metadata:

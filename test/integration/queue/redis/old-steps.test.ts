@@ -107,9 +107,10 @@ async function stepsOf(id: string) {
     .map(([, packed]) => recordOf(readPacked(packed)));
   const byKind = Map.groupBy(records, ({ kind }) => kind);
   const find = (kind: number, name: string) => byKind.get(kind)?.find((one) => one.name === name);
-  return records.flatMap(({ kind, name, fence, value }) => {
+  return records.flatMap(({ kind, name, fence, value, atMs, durationMs = Infinity }) => {
     if (kind === STEP_KIND.EVENT && find(STEP_KIND.WAIT, name)) return [];
-    if (kind === STEP_KIND.WAIT) value = find(STEP_KIND.EVENT, name)?.value;
+    const event = kind === STEP_KIND.WAIT ? find(STEP_KIND.EVENT, name) : undefined;
+    if (event !== undefined && event.atMs < atMs + durationMs) value = event.value;
     return {
       kind: kind === STEP_KIND.EVENT ? StepKind.EVENT : kind,
       name,
