@@ -141,14 +141,17 @@ test("a snapshot holds the facts as of its index, and their restore passes every
   expect([findings, await new RedisScrubber(log.reader).findDamage()]).toEqual([[], []]);
 });
 
-test.each(["value:1", "facts"])(
-  "the loss of the field %s is damage, and not an empty result",
-  async (field) => {
-    await log.append(record(fact(1, {}, LARGE)));
-    await redis.hdel(log.keys.steps("a"), field);
-    await expect(listed()).rejects.toBeInstanceOf(RedisDamaged);
-  },
-);
+test("the loss of a large value is damage, and not an empty result", async () => {
+  await log.append(record(fact(1, {}, LARGE)));
+  await redis.hdel(log.keys.steps("a"), "value:1");
+  await expect(listed()).rejects.toBeInstanceOf(RedisDamaged);
+});
+
+test("the loss of the field facts is damage, and does not bring back the old rules", async () => {
+  await log.append([record(fact(1)), finish(dead("a", 1))]);
+  await redis.hdel(log.keys.steps("a"), "facts");
+  await expect(log.append(retry())).rejects.toThrow("steps:a has lost data");
+});
 
 test("a task at its limit can still store other facts, and a stop", async () => {
   const outcomes = Array.from({ length: STEP_LIMITS.steps }, (_, at) => fact(at + 1));
