@@ -5,9 +5,7 @@ from __future__ import annotations
 import base64
 import dataclasses
 import functools
-import inspect
 import json
-import logging
 import math
 import re
 import sys
@@ -17,12 +15,12 @@ from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, auto
-from pathlib import Path, PurePath
-from types import NoneType, SimpleNamespace, UnionType
+from pathlib import PurePath
+from types import NoneType, UnionType
 from typing import Any, get_args, get_origin
 from uuid import UUID
 
-logger = logging.getLogger("taskmesh")
+from .type_hints import field_types, required_keys, signature_of, substitute, underlying
 
 MAX_SAFE_INTEGER = 2**53 - 1
 LONG_INTEGER = re.compile(r"-?[0-9]{16,}")
@@ -33,11 +31,6 @@ COLLECTIONS: dict[Any, Any] = {
     **{kind: kind for kind in (list, tuple, set, frozenset, deque)},
     **dict.fromkeys((abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable), list),
     **dict.fromkeys((abc.Set, abc.MutableSet), set),
-}
-#: Linters move these imports under `if TYPE_CHECKING`, where annotations cannot find them.
-COMMON_NAMES = {
-    kind.__name__: kind
-    for kind in (UUID, Decimal, Path, datetime, date, time, timedelta, abc.Mapping, *COLLECTIONS)
 }
 
 _encode = json.JSONEncoder(allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode
@@ -255,7 +248,7 @@ def restore(value: Any, annotation: Any, path: str, match: Match = Match.LOOSE) 
 def _restore(value: Any, annotation: Any, path: str, match: Match) -> Any:
     kind: Any = get_origin(annotation) or annotation
     args = get_args(annotation)
-    if kind is typing.Union or kind is UnionType:
+    if kind is UnionType:
         return _restore_union(value, args, path, match)
     if kind is typing.Annotated:
         return restore(value, args[0], path, match)
@@ -266,9 +259,8 @@ def _restore(value: Any, annotation: Any, path: str, match: Match) -> Any:
             ):
                 return choice
     elif kind is object or not isinstance(kind, type):
-        # A NewType or a `type` alias.
-        target = getattr(kind, "__supertype__", None) or getattr(kind, "__value__", Any)
-        return restore(value, target, path, match)
+        target = underlying(annotation)
+        return value if target is annotation else restore(value, target, path, match)
     elif kind is datetime and match is Match.EXACT and len(value) <= len("YYYY-MM-DD"):
         raise MismatchError(f"{path} is a date without a time")
     elif parse := _parser(kind):
@@ -310,7 +302,7 @@ def _parser(kind: Any) -> abc.Callable[[Any], Any] | None:
     if is_model(kind):
         # A strict model would reject the strings that hold its 64-bit integers.
         options = {"strict": False}
-        if "by_name" in inspect.signature(kind.model_validate_json).parameters:
+        if "by_name" in signature_of(kind.model_validate_json).parameters:
             options["by_name"] = True
         return lambda value: kind.model_validate_json(_encode(value), **options)
     return None
@@ -340,7 +332,7 @@ def _restore_items(
 ) -> Any:
     is_named = kind not in COLLECTIONS
     if is_named:
-        args = tuple(_field_types(kind).values())
+        args = tuple(field_types(kind).values())
     if is_named or (kind is tuple and ... not in args):
         if match is not Match.LOOSE and not is_named and args and len(args) != len(value):
             raise MismatchError(f"{path} must have {len(args)} items")
@@ -357,10 +349,10 @@ def _restore_record(
     value: dict[str, Any], kind: Any, args: tuple[Any, ...], path: str, match: Match
 ) -> Any:
     """Restores a dataclass or TypedDict. Stored values may have fields that were since removed."""
-    types = _field_types(kind)
+    types = field_types(kind)
     if args:
         variables = dict(zip(kind.__parameters__, args, strict=False))
-        types = {name: _substitute(one, variables) for name, one in types.items()}
+        types = {name: substitute(one, variables) for name, one in types.items()}
     if match is Match.EXACT and value.keys() - types.keys():
         raise MismatchError(f"{path} has fields that {kind.__name__} lacks")
     items = {
@@ -369,19 +361,10 @@ def _restore_record(
     }
     if not hasattr(kind, "__total__"):
         return build_dataclass(kind, items)
-    for name in kind.__required_keys__ - value.keys():
-        # __required_keys__ overlooks NotRequired in postponed annotations.
-        if match is not Match.LOOSE and "NotRequired[" not in str(kind.__annotations__[name]):
+    if match is not Match.LOOSE:
+        for name in required_keys(kind) - value.keys():
             raise MismatchError(f"{path}.{name} is missing")
     return items
-
-
-def _substitute(annotation: Any, variables: dict[Any, Any]) -> Any:
-    if isinstance(annotation, typing.TypeVar):
-        return variables.get(annotation, Any)
-    if get_origin(annotation) and (free := getattr(annotation, "__parameters__", ())):
-        return annotation[tuple(variables.get(one, Any) for one in free)]
-    return annotation
 
 
 def build_dataclass(kind: Any, items: dict[str, Any]) -> Any:
@@ -391,50 +374,3 @@ def build_dataclass(kind: Any, items: dict[str, Any]) -> Any:
         if not field.init:
             object.__setattr__(record, field.name, items[field.name])
     return record
-
-
-@functools.lru_cache(maxsize=1024)
-def _field_types(kind: Any) -> dict[str, Any]:
-    with suppress(Exception):
-        return typing.get_type_hints(kind)
-    return {
-        name: _resolve(annotation, getattr(sys.modules.get(base.__module__), "__dict__", {}))
-        for base in reversed(kind.__mro__)
-        for name, annotation in inspect.get_annotations(base).items()
-    }
-
-
-def annotation_of(function: Any, name: str) -> Any:
-    """The type of a parameter, or of the result for "return". Any if there is none."""
-    function = inspect.unwrap(function)
-    if isinstance(function, functools.partial):
-        return annotation_of(function.func, name)
-    if isinstance(function, type):
-        return function if name == "return" else Any
-    try:
-        annotation = getattr(function, "__annotations__", {}).get(name, Any)
-    except NameError as error:  # Annotations are evaluated on first access.
-        _warn_unresolved(f"in {function.__qualname__}", str(error))
-        return Any
-    return _resolve(annotation, getattr(function, "__globals__", {}))
-
-
-def _resolve(annotation: Any, names: dict[str, Any]) -> Any:
-    """Resolves one annotation at a time, so that a missing name does not affect the others."""
-    if isinstance(annotation, type):
-        return annotation
-    carrier = SimpleNamespace(__annotations__={"value": annotation})
-    try:
-        return typing.get_type_hints(carrier, dict(COMMON_NAMES), names)["value"]
-    except Exception as error:
-        _warn_unresolved(str(annotation), str(error))
-        return Any
-
-
-@functools.lru_cache(maxsize=1024)
-def _warn_unresolved(annotation: str, reason: str) -> None:
-    logger.warning(
-        "values annotated %s stay plain JSON (%s); import the type at module level to restore them",
-        annotation,
-        reason,
-    )

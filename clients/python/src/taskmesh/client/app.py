@@ -43,7 +43,8 @@ from ..transport.connection import Connection
 from ..transport.forks import PerProcess
 from ..transport.target import target_of_arguments
 from ..transport.tls import Tls
-from ..values import MismatchError, annotation_of, json_of, native_json, restore
+from ..type_hints import annotation_of, signature_of
+from ..values import MismatchError, json_of, native_json, restore
 from .base import DEFAULT_TIMEOUT_SECONDS, Client, positive_seconds
 from .batch import BatchHandler, BatchItem
 from .handle import Handle
@@ -756,7 +757,7 @@ class Task[**P, R]:
         return defaults_of(self.name, self.options)
 
     def _signature_of(self, function: Callable[..., Any]) -> inspect.Signature:
-        return inspect.signature(function)
+        return signature_of(function)
 
     def _split_arguments(self, data: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
         """Passes by position only the arguments that cannot be passed by keyword."""

@@ -15,7 +15,7 @@ from ..errors import NonRetryableError, invalid
 from ..steps.current_task import CurrentTask, ObservedTask, current_task, running
 from ..steps.run import Interrupted
 from ..times import Duration
-from ..values import annotation_of
+from ..type_hints import annotation_of, signature_of, underlying
 from .option_values import limited_ms
 
 MAX_SIZE = 1_000
@@ -67,7 +67,7 @@ class BatchHandler:
             raise invalid("size", f"must be an integer from 1 to {MAX_SIZE}, not {size!r}")
         self.wait_ms = limited_ms("wait", wait, MAX_WAIT_SECONDS)
         try:
-            (self._parameter,) = inspect.signature(function).bind([]).arguments
+            (self._parameter,) = signature_of(function).bind([]).arguments
         except TypeError:
             raise TypeError("a batch handler takes one argument: a sequence of BatchItem") from None
         self.function, self.size = function, size
@@ -120,7 +120,7 @@ def result_or_raise(outcome: Any) -> Any:
 
 
 def _argument_of(generic: Any) -> Any:
-    return next(iter(get_args(generic)), Any)
+    return next(iter(get_args(underlying(generic))), Any)
 
 
 def _without(annotation: Any, excluded: type) -> Any:

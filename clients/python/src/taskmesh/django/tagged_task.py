@@ -13,6 +13,7 @@ from uuid import UUID
 
 from django.utils.functional import Promise
 
+from ..type_hints import signature_of
 from ..values import MAX_SAFE_INTEGER, MismatchError, json_of
 from .registry import DjangoTask
 
@@ -72,7 +73,7 @@ def untagged(value: Any) -> Any:
 class TaggedTask[**P, R](DjangoTask[P, R]):
     def _signature_of(self, function: Callable[..., Any]) -> inspect.Signature:
         """A decorator may take other arguments than the function that it wraps."""
-        return inspect.signature(function, follow_wrapped=False)
+        return signature_of(function, follow_wrapped=False)
 
     def _parameter_type(self, key: str) -> Any:
         return Any

@@ -18,7 +18,7 @@ from ..gen.steps_pb2 import Suspension
 from ..times import seconds_of
 from ..tracing import step_span
 from ..transport.writer import excuses
-from ..values import annotation_of
+from ..type_hints import annotation_of
 from .calls import Call, Replay
 from .loop import begin_turn
 from .mode import Mode, block_on

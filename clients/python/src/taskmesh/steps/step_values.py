@@ -1,8 +1,9 @@
 """Stores a step's result or error so that every run gets the same value, with the same types.
 
 A result is plain JSON if the function's return annotation restores it. Otherwise its parts are
-tagged with their classes: `{"$python": {"total": {"$Decimal": "9.99"}}}`. Reading never imports a
-module, and constructs only the kinds of classes that an annotation could, and exceptions.
+tagged with their classes: `{"$python": {"total": {"$Decimal": "9.99"}}}`. Reading imports only what
+the application imports lazily. It constructs only the kinds of classes that an annotation could,
+and exceptions.
 """
 
 from __future__ import annotations
@@ -15,6 +16,8 @@ from collections import Counter, OrderedDict, abc, deque
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from importlib import import_module
+from itertools import accumulate
 from pathlib import Path, PurePosixPath
 from typing import Any
 from uuid import UUID
@@ -317,10 +320,19 @@ def _class_name(kind: type) -> str:
 
 def _find_class(name: str) -> type | None:
     module, _, qualified = name.partition(":")
-    found: Any = sys.modules.get(module) or _moved_module(module)
+    found: Any = sys.modules.get(module) or _lazy_module(module) or _moved_module(module)
     for part in qualified.split("."):
         found = getattr(found, "__dict__", {}).get(part)
     return found if isinstance(found, type) else STANDARD_TYPES.get(name)
+
+
+def _lazy_module(path: str) -> Any:
+    """A replay skips the step that would have run the lazy import of this module or its package."""
+    for name in accumulate(path.split("."), "{}.{}".format):
+        if name in sys.lazy_modules:
+            with suppress(ImportError):
+                import_module(name)
+    return sys.modules.get(path)
 
 
 def _moved_module(path: str) -> Any:
