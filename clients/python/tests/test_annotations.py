@@ -113,7 +113,8 @@ def test_a_step_result_is_restored_from_plain_json() -> None:
 
     @App().task
     def ship() -> list[Order]:
-        assert (booked := current_task().step("book", book)) == [Order(DAY)]
+        booked = current_task().step("book", book)
+        assert booked == [Order(DAY)]
         return booked
 
     assert FakeContext(steps={"book": [PLAIN_ORDER]}).run(ship) == [Order(DAY)]

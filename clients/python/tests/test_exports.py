@@ -3,10 +3,12 @@
 import inspect
 import subprocess
 import sys
+from annotationlib import get_annotations
 from typing import get_type_hints
 
 import pytest
 
+import taskmesh
 from taskmesh import Handle, TaskInfo, TaskResult
 from taskmesh.steps.step_values import (
     error_json,
@@ -48,3 +50,14 @@ def test_derived_methods_keep_their_signatures() -> None:
         assert list(inspect.signature(method).parameters) == ["self", "descendants"]
         assert get_type_hints(method) == {"descendants": bool, "return": TaskInfo}
         assert inspect.iscoroutinefunction(inspect.unwrap(method)) == (name == "acancel")
+
+
+def test_tools_can_evaluate_the_annotations_of_every_export() -> None:
+    exports = [getattr(taskmesh, name) for name in taskmesh.__all__]
+    classes = list(filter(inspect.isclass, exports))
+    members = [member for kind in classes for member in vars(kind).values()]
+    functions = filter(inspect.isfunction, exports + members)
+
+    annotations = {one: get_annotations(one) for one in (*classes, *functions)}
+
+    assert annotations[Handle.cancel]["return"] is TaskInfo

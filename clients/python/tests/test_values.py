@@ -1,7 +1,5 @@
 """Conversions that need no mesh: values, options and errors."""
 
-from __future__ import annotations
-
 import json
 import pickle
 from dataclasses import dataclass, field

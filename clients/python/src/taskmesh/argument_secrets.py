@@ -3,8 +3,6 @@
 argparse, click and tracebacks all quote arguments, whole or in part, so the stream is filtered.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import Any, TextIO

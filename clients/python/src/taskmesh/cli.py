@@ -1,7 +1,5 @@
 """`taskmesh worker -A tasks`: runs an application's tasks."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import importlib

@@ -5,8 +5,6 @@ Django hides values only by the name of their setting. It shows URLs, local vari
 use a plain `App` or Celery.
 """
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Callable

@@ -1,18 +1,14 @@
 """Errors raised by calls to the mesh, and errors that handlers can raise."""
 
-from __future__ import annotations
-
 import functools
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from .redaction import redact
 from .times import Duration, seconds_of
-
-if TYPE_CHECKING:
-    from .task_info import TaskInfo
+lazy from .task_info import TaskInfo
 
 PROXY_LIMIT_HINT = (
     "raise the proxy's limit on the size or duration of a request (in nginx, client_max_body_size)"

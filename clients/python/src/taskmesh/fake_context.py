@@ -1,7 +1,5 @@
 """Runs one task in a unit test, with given events and outcomes of children."""
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from collections.abc import Coroutine, Iterator, Mapping, Sequence

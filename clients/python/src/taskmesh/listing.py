@@ -1,7 +1,5 @@
 """Iteration over paginated lists."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
 from itertools import islice

@@ -1,7 +1,5 @@
 """The eager and capture modes, in which submitted tasks stay in the process."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager

@@ -1,7 +1,5 @@
 """A task's journal in memory. It has the part of the mesh's rules that a unit test can reach."""
 
-from __future__ import annotations
-
 from .gen import workflow_pb2 as pb
 from .steps.calls import EFFECT_KINDS, UNPLACED_KINDS
 from .steps.journal import apply_fact, has_outcome

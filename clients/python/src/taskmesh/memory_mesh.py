@@ -3,8 +3,6 @@
 It replays the handler from the top after every outcome, and skips the time of every wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

@@ -3,8 +3,6 @@
 It needs no connection to the mesh. `taskmesh-js outbox relay` turns the rows into tasks.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import re

@@ -1,7 +1,5 @@
 """Converts and validates the values of `CurrentTask.progress`."""
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from typing import Any, NamedTuple

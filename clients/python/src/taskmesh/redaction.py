@@ -1,7 +1,5 @@
 """Removes tokens and private keys from text that people will read."""
 
-from __future__ import annotations
-
 import re
 
 MASK = "**"

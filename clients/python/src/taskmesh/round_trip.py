@@ -1,7 +1,5 @@
 """Checks, before a value is sent, that its annotation will restore it unchanged."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections import abc, deque

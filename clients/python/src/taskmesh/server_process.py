@@ -1,7 +1,5 @@
 """Runs `taskmesh up --temporary` as a child process, and exchanges lines of JSON with it."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Raises SoftTimeoutError in a handler that runs for too long."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import signal

@@ -1,7 +1,5 @@
 """The fields of a task, as in the HTTP API but with Python types for times."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,17 +1,16 @@
 """Joins the application's OpenTelemetry traces. It does nothing until the application imports it."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from opentelemetry.trace import Span, Tracer, TracerProvider
+lazy from opentelemetry import trace
+lazy from opentelemetry.trace import NoOpTracer, Span, SpanKind, StatusCode, Tracer, TracerProvider
+lazy from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-    from .gen.external_worker_service_pb2 import TaskToRun
+lazy from .gen.external_worker_service_pb2 import TaskToRun
 
 #: A sampled trace, whose ID passes a sampler of any ratio above zero.
 PROBE = {"traceparent": "00-00000001000000010000000000000000-0000000000000001-01"}
@@ -25,9 +24,6 @@ def active_trace_context() -> tuple[str, str]:
     """The W3C traceparent and tracestate of the active span. Both are empty if there is none."""
     if not is_tracing():
         return "", ""
-    from opentelemetry import trace
-    from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
-
     # A provider that records nothing has made no sampling decision for the mesh to follow.
     is_sampled = trace.get_current_span().get_span_context().trace_flags.sampled
     if not is_sampled and sdk_provider() is not None and not records_spans():
@@ -41,9 +37,6 @@ def start_attempt_span(assigned: TaskToRun, started_at_ms: int = 0) -> Span | No
     """Its parent is the task's submission, and never the active span."""
     if not is_tracing():
         return None
-    from opentelemetry import trace
-    from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
-
     headers = {"traceparent": assigned.traceparent, "tracestate": assigned.tracestate}
     # The names match src/platform/tracing/tracing.ts.
     attributes: dict[str, str | int] = {
@@ -61,7 +54,7 @@ def start_attempt_span(assigned: TaskToRun, started_at_ms: int = 0) -> Span | No
         return _tracer_of(trace.get_tracer_provider()).start_span(
             f"process {assigned.queue}",
             TraceContextTextMapPropagator().extract(headers),
-            trace.SpanKind.CONSUMER,
+            SpanKind.CONSUMER,
             attributes,
             start_time=started_at_ms * 1_000_000 or None,
         )
@@ -72,8 +65,6 @@ def start_attempt_span(assigned: TaskToRun, started_at_ms: int = 0) -> Span | No
 def step_span(name: str) -> Iterator[None]:
     span = None
     if is_tracing():
-        from opentelemetry import trace
-
         with suppress(Exception):
             span = _tracer_of(trace.get_tracer_provider()).start_span(f"step {name}")
     try:
@@ -89,16 +80,12 @@ def step_span(name: str) -> Iterator[None]:
 def activated(span: Span | None) -> AbstractContextManager[object]:
     if span is None:
         return nullcontext()
-    from opentelemetry import trace
-
     return trace.use_span(span, record_exception=False, set_status_on_exception=False)
 
 
 def fail_span(span: Span | None, error_type: str, error: BaseException | str) -> None:
     if span is None or not span.is_recording():
         return
-    from opentelemetry.trace import StatusCode
-
     span.set_attribute("error.type", error_type)
     with suppress(Exception):
         span.set_status(StatusCode.ERROR, str(error))
@@ -116,8 +103,6 @@ def sdk_provider() -> Any:
     """The application's tracer provider, or None if it only has the API, which records nothing."""
     if not is_tracing():
         return None
-    from opentelemetry import trace
-
     provider = trace.get_tracer_provider()
     return provider if hasattr(provider, "force_flush") else None
 
@@ -138,9 +123,6 @@ def export_spans() -> None:
 @functools.lru_cache(maxsize=1)
 def _probe(provider: TracerProvider) -> bool:
     """The span never ends, so it is not exported."""
-    from opentelemetry.trace import SpanKind
-    from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
-
     with suppress(Exception):
         parent = TraceContextTextMapPropagator().extract(PROBE)
         tracer = provider.get_tracer("taskmesh")
@@ -150,6 +132,4 @@ def _probe(provider: TracerProvider) -> bool:
 
 @functools.lru_cache(maxsize=1)
 def _tracer_of(provider: TracerProvider) -> Tracer:
-    from opentelemetry.trace import NoOpTracer
-
     return provider.get_tracer("taskmesh") if _probe(provider) else NoOpTracer()

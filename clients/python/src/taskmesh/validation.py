@@ -3,8 +3,6 @@
 They mirror src/contract/input/define-task.ts. A test compares the two.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Encodes Python values as plain JSON, and restores them from type annotations."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import functools

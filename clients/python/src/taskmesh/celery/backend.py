@@ -1,7 +1,5 @@
 """A Celery result backend that keeps results and chords in the variables of one queue."""
 
-from __future__ import annotations
-
 import base64
 import json
 import logging

@@ -1,7 +1,5 @@
 """Counts, reads and purges the messages in a queue of the mesh, which other tasks can share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 
@@ -15,6 +13,9 @@ from ..transport.versions import EACH_VERSION
 from ..transport.writer import until_available
 from .large_messages import PARTS_LABEL
 from .names import LABEL
+
+# A publisher must not import the steps, which handles need.
+lazy from ..client.search import change_tasks
 
 #: The labels of a worker.
 LABELS = (LABEL, PARTS_LABEL)
@@ -62,9 +63,6 @@ def has_worker(app: Client, queue: str) -> bool:
 
 
 def purge(app: Client, queue: str, keeps_delayed: bool) -> int:
-    # A publisher must not import the steps, which handles need.
-    from ..client.search import change_tasks
-
     connection, listed = app.connection, 0
     has_each = partial(connection.mesh.has_version, EACH_VERSION, connection.retry_for)
     if connection.run(until_available(has_each)):

@@ -1,7 +1,5 @@
 """The options of a kombu connection, and the state that its channels share."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ Only a worker can write to the application's result backend. One at a time reads
 cancelled tasks from where the last one stopped, so this also covers times without a worker.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -1,9 +1,7 @@
 """The kombu channel. It adds consuming and acknowledging to `RoutingChannel`."""
 
-from __future__ import annotations
-
 import os
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kombu.utils.json import loads
 
@@ -11,9 +9,7 @@ from . import ownership
 from .message import Callback, Message, unsettled
 from .routing import RoutingChannel
 from .worker_state import celery_worker
-
-if TYPE_CHECKING:
-    from .receiver import Receiver
+lazy from .receiver import Receiver
 
 
 class Channel(RoutingChannel):
@@ -30,8 +26,6 @@ class Channel(RoutingChannel):
     @property
     def receiver(self) -> Receiver:
         if self._started_receiver is None:
-            from .receiver import Receiver
-
             self._started_receiver = Receiver(self, self.broker, self._prefetch_count)
         return self._started_receiver
 

@@ -1,7 +1,5 @@
 """Builds the conditions of a transaction that test variables."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ..gen.transaction_pb2 import Condition, VariableRef, VariableTest

@@ -3,8 +3,6 @@
 As with Celery's other brokers, semicolons separate the URLs of several nodes.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Extends the control commands that assume that workers hold the tasks with an ETA."""
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Callable, Iterable, Iterator

@@ -4,18 +4,13 @@ The mesh's count of lost workers cannot do that: it is reset for a task that has
 worker that exits with an exception returns its messages.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from ..client.store import Store
 from ..errors import TaskmeshError
 from ..gen.transaction_pb2 import Change, IncrementChange, Transaction
 from ..transport.writer import writing_as
-
-if TYPE_CHECKING:
-    from ..worker.consumer import HeldTask
+lazy from ..worker.consumer import HeldTask
 
 #: More than the five workers that a running task can kill while another message is being decoded.
 MAX_INTERRUPTIONS = 6

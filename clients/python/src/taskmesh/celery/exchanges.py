@@ -4,8 +4,6 @@ Broadcasts, events and replies are notices. Their queues exist only in the memor
 that declared them, so nothing remains in the mesh when it exits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import json

@@ -1,11 +1,9 @@
 """Adds what an acknowledgement does not reveal: when a task starts, and how it finishes."""
 
-from __future__ import annotations
-
 import functools
 import os
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from celery import signals
 from celery.bootsteps import RUN
@@ -18,9 +16,7 @@ from . import time_limits
 from .message import ATTEMPT, Message, unsettled
 from .transport import Transport
 from .worker_state import celery_worker
-
-if TYPE_CHECKING:
-    from ..worker.consumer import HeldTask
+lazy from ..worker.consumer import HeldTask
 
 MAX_RESULT_CHARACTERS = 1_024
 #: The mesh accepts 1,000 types from a worker, including the fallback.

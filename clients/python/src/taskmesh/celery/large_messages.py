@@ -1,10 +1,8 @@
 """Stores a message that exceeds the limit for a task's data in the variables of its task."""
 
-from __future__ import annotations
-
 import base64
 import zlib
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from kombu.transport import virtual
 from kombu.utils.json import dumps, loads
@@ -15,9 +13,7 @@ from ..gen import transaction_pb2 as pb
 from ..gen.query_pb2 import Query, VariableRange
 from ..gen.task_pb2 import Task
 from ..transport.writer import active_writer
-
-if TYPE_CHECKING:
-    from ..worker.consumer import HeldTask
+lazy from ..worker.consumer import HeldTask
 
 #: Keeps these tasks from workers that cannot read them.
 PARTS_LABEL = "celery-parts"

@@ -1,19 +1,15 @@
 """A delivered message. Its acknowledgement or rejection decides what becomes of its task."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 from kombu.transport import virtual
 
 from ..errors import message_of
 from ..transport.writer import current_writer
 from .decoding import Decoding
-
-if TYPE_CHECKING:
-    from ..worker.consumer import HeldTask
+lazy from ..worker.consumer import HeldTask
 
 Verdict = Literal["ack", "reject", "requeue"]
 

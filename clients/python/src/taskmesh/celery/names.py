@@ -1,7 +1,5 @@
 """The names under which the mesh knows Celery's queues and messages."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 

@@ -4,8 +4,6 @@ A mesh has no equivalent of Redis's address and database number, which kept appl
 The first one to use a queue therefore records its name and the Redis that has its results.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from contextvars import ContextVar

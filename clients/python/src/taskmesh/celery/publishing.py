@@ -1,7 +1,5 @@
 """Gives a publish one deadline and one identity, however often it is retried."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence

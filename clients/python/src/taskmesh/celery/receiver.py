@@ -1,7 +1,5 @@
 """Turns the tasks of a channel's queues into messages. Only a process that consumes imports it."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections import deque

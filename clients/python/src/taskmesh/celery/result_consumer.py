@@ -3,8 +3,6 @@
 A subscription carries all results of the queue, so a process has one only while it waits.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 import threading

@@ -1,7 +1,5 @@
 """The half of a kombu channel that declares queues and exchanges, and publishes through them."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Sequence

@@ -3,8 +3,6 @@
 kombu and Celery hide only what they recognize as a password, and offer a transport no hook for it.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Stores a message as a task in each of its queues."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from contextlib import suppress

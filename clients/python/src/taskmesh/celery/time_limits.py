@@ -3,8 +3,6 @@
 Returning the task to its queue instead would run an acknowledged task twice.
 """
 
-from __future__ import annotations
-
 import functools
 import mmap
 import os

@@ -1,7 +1,5 @@
 """The kombu transport. A message in a queue is a task, which runs until the message is settled."""
 
-from __future__ import annotations
-
 import os
 import selectors
 import time

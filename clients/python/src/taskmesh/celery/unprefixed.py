@@ -4,8 +4,6 @@ Release 0.3 ignored that option, so its messages have no owner. Releases 0.4 to 
 queue if their token lacked the prefixed one, with a label that names the prefix.
 """
 
-from __future__ import annotations
-
 import hashlib
 import time
 from collections.abc import Iterator

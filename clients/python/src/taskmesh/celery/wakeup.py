@@ -1,7 +1,5 @@
 """Lets the connection's thread wake the event loop that waits for messages."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """What the transport knows about the Celery worker of its process."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any

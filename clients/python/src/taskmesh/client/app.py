@@ -1,7 +1,5 @@
 """The application's connection to a mesh and its task declarations."""
 
-from __future__ import annotations
-
 import asyncio
 import builtins
 import copy

@@ -1,7 +1,5 @@
 """The part of an App that connects. It imports neither the steps nor the worker."""
 
-from __future__ import annotations
-
 import threading
 
 from ..errors import converting

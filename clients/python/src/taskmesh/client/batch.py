@@ -1,7 +1,5 @@
 """A batch handler, as an application declares it: what it receives, and what it returns."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import operator

@@ -1,7 +1,5 @@
 """The status and result of a submitted task."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Coroutine

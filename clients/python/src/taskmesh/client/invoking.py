@@ -1,7 +1,5 @@
 """Submits a child and returns its result."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

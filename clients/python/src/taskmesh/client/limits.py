@@ -1,7 +1,5 @@
 """The settings of single concurrency keys, and named limits that tasks share."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 from types import EllipsisType

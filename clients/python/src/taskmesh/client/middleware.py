@@ -1,7 +1,5 @@
 """Middleware is a generator, so that one function can wrap both blocking and asyncio code."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext

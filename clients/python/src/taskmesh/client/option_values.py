@@ -1,7 +1,5 @@
 """Conversions that several calls share."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from ..errors import converting

@@ -1,7 +1,5 @@
 """Task options and their conversion to a submission."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Binds a bulk action to the tasks that its caller has seen."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """Queue state and limits. Queues are created on first use."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 from types import EllipsisType
 from typing import Any, Self

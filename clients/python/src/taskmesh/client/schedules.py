@@ -1,7 +1,5 @@
 """Schedules, which submit tasks by a cron expression or at an interval."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field

@@ -1,7 +1,5 @@
 """Lists the tasks that match a filter, and changes them in bulk."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Literal, TypedDict, get_args

@@ -3,8 +3,6 @@
 A Celery publisher imports this module, so its other imports wait until they are needed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets
@@ -12,7 +10,7 @@ import uuid
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
 from functools import partial
-from typing import TYPE_CHECKING, Any, Unpack
+from typing import Any, Unpack
 
 from ..gen.query_pb2 import Query, QueryQueueRequest, QueryResult, VariableRange
 from ..gen.task_service_pb2 import WatchTasksRequest, WatchTasksResponse
@@ -36,9 +34,8 @@ from ..transport.outcomes import error_of
 from ..transport.writer import name_writer, until_admitted, until_available
 from ..transport.writes import new_id
 from .option_values import optional_ms
-
-if TYPE_CHECKING:
-    from .options import Options
+lazy from .options import Options, submission_of
+lazy from .watch import follow
 
 #: The most queries in a call, and the most variables in a page.
 PAGE_SIZE = 1_000
@@ -159,8 +156,6 @@ class Store:
         type: str, data: Any = None, *, external_id: str | None = None, **options: Unpack[Options]
     ) -> Change:
         """A submission of any type, as part of a transaction. Its ID is `submit.request.id`."""
-        from .options import submission_of
-
         request = submission_of(type, data, options)
         request.id, request.accepts_unknown_type = new_id(), True
         return Change(submit=SubmitChange(request=request, external_id=external_id))
@@ -238,8 +233,6 @@ class Subscription:
             raise self._start_error
 
     async def _follow(self, connection: Connection, request: WatchTasksRequest) -> None:
-        from .watch import follow
-
         try:
             await follow(connection, request, self._deliver)
         except Exception as error:

@@ -1,7 +1,5 @@
 """Reads a task's live output, and continues on another node if a read fails."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Sends submissions to the mesh, through client middleware and the running parent task."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Coroutine, Sequence

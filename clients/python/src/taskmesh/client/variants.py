@@ -2,7 +2,7 @@
 
 import inspect
 from collections.abc import Callable, Coroutine
-from typing import Any, cast, get_type_hints
+from typing import Any, cast
 
 
 def variants[**P, T](
@@ -29,5 +29,5 @@ def _describe_as(variant: Any, method: Any, prefix: str) -> Any:
     variant.__qualname__ = method.__qualname__.removesuffix(method.__name__) + variant.__name__
     variant.__module__, variant.__doc__ = method.__module__, method.__doc__
     variant.__signature__ = inspect.signature(method)
-    variant.__annotations__ = get_type_hints(method)
+    variant.__annotate__ = method.__annotate__
     return variant

@@ -1,7 +1,5 @@
 """Follows task changes in log order, and resumes on another node if the stream breaks."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

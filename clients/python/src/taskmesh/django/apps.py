@@ -1,7 +1,5 @@
 """The entry in INSTALLED_APPS, and its system checks."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from typing import Any

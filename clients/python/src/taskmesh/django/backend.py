@@ -1,7 +1,5 @@
 """A backend for `django.tasks`."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect

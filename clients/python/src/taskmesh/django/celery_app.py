@@ -1,7 +1,5 @@
 """Stands in for a project's Celery instance, so that `@app.task` keeps its meaning."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

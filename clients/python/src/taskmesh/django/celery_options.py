@@ -1,7 +1,5 @@
 """Translates the options of Celery's `apply_async` to those of a submission."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """A task's handle, with the interface of Celery's AsyncResult."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ..client.handle import Handle

@@ -1,7 +1,5 @@
 """`shared_task`: tasks with Celery's interface and Celery's rules for retries."""
 
-from __future__ import annotations
-
 import inspect
 import random
 import socket

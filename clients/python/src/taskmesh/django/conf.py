@@ -1,7 +1,5 @@
 """Reads and validates the TASKMESH setting."""
 
-from __future__ import annotations
-
 import difflib
 import os
 import sys

@@ -1,7 +1,5 @@
 """Celery's notation for cron expressions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Keeps Django's database connections usable in a worker, which has no request cycle."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager

@@ -1,7 +1,5 @@
 """Sends the tasks of a committed transaction."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The project's App, and the decorator that declares tasks in it."""
 
-from __future__ import annotations
-
 import asyncio
 import builtins
 import hashlib

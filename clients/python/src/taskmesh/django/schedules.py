@@ -1,7 +1,5 @@
 """Stores TASKMESH["SCHEDULES"], which has the format of Celery's beat_schedule."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

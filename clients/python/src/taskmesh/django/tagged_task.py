@@ -1,7 +1,5 @@
 """Tasks whose arguments keep their types without annotations, as in Celery."""
 
-from __future__ import annotations
-
 import base64
 import inspect
 import json

@@ -1,7 +1,5 @@
 """Ties submissions to the caller's open transactions."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager

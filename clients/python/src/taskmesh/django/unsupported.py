@@ -1,7 +1,5 @@
 """Errors for the features of Celery that taskmesh does not have."""
 
-from __future__ import annotations
-
 _WORKFLOWS = "use the after option, or submit children from a task"
 _MIDDLEWARE = "use app.worker_middleware"
 REMEDIES = {

@@ -4,8 +4,6 @@ An ordered call is awaited on the worker's loop. The scheduler starts it and del
 between turns. Any other call is direct: it starts immediately, and returns once it is durable.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import itertools

@@ -1,7 +1,5 @@
 """Waits for one child or for all of them, and the outcomes of children and dependencies."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Coroutine
 from contextvars import copy_context

@@ -1,7 +1,5 @@
 """The current task's context."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import os

@@ -1,7 +1,5 @@
 """`each`: runs a function for every item of a list, in a scope that the item's key names."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import threading

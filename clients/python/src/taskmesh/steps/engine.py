@@ -1,7 +1,5 @@
 """Runs a handler against its journal, and finishes what the handler leaves behind."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError, Future

@@ -1,7 +1,5 @@
 """Rule 4: a child is its type and key. A replay finds it again, and never replaces or drops it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Sequence

@@ -1,7 +1,5 @@
 """A task's journal: the state of its calls, and the facts that this run appends."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -4,8 +4,6 @@ A turn is the chain of callbacks that one outcome causes. A call within that cha
 place in every run. Any other call, such as one that follows I/O, depends on timing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Lets one coroutine implement both the blocking and the asyncio variant of a call."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

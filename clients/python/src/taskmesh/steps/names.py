@@ -1,7 +1,5 @@
 """Names, keys and digests. Stored tasks depend on these formulas, so they must not change."""
 
-from __future__ import annotations
-
 import dataclasses
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """`submit_many` returns rejections as values. A workflow must not complete without reading them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

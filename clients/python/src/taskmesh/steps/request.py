@@ -1,7 +1,5 @@
 """Work in another loop that leaves no fact, such as a submission, as a call with a fixed turn."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future

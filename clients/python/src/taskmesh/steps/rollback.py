@@ -1,7 +1,5 @@
 """Rules 6 and 7: follows the mesh's plan for a rollback, once the replay has unwound the handler."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import NoReturn
 

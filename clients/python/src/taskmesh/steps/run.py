@@ -1,7 +1,5 @@
 """One run of a handler: its access to the mesh, and how it ends."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

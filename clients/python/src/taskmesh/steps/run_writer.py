@@ -1,7 +1,5 @@
 """Decides whether a handler waits or returns to its queue if a full Redis rejects its write."""
 
-from __future__ import annotations
-
 from typing import NoReturn
 
 from ..transport.writer import Writer

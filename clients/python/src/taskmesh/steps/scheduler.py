@@ -4,8 +4,6 @@ One outcome is delivered per turn, and recorded ones keep their order. Every run
 awaits only its context therefore makes the same calls in the same order.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import math

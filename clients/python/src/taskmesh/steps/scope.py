@@ -1,7 +1,5 @@
 """A scope: the handler, one item of `each`, or one try of a step. It names and orders its calls."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Iterator

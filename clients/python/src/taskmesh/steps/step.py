@@ -1,7 +1,5 @@
 """Steps and undos: their tries, timeouts and results."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import inspect

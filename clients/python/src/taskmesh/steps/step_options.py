@@ -1,7 +1,5 @@
 """The options of a step, and the validation of durations. An invalid value is not retried."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass

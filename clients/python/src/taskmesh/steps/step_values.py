@@ -6,8 +6,6 @@ the application imports lazily. It constructs only the kinds of classes that an 
 and exceptions.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import json

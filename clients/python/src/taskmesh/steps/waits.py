@@ -1,7 +1,5 @@
 """Sleeps, waits for events, asyncio's timers, clock readings and patches."""
 
-from __future__ import annotations
-
 import json
 from datetime import datetime
 from typing import Any

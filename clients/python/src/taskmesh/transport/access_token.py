@@ -1,7 +1,5 @@
 """The token that a client sends with each call."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

@@ -4,8 +4,6 @@ Callers with and without asyncio share one implementation, and a handler that bl
 application's loop does not delay the lease.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

@@ -4,8 +4,6 @@ Credit is the number of bytes that may be in flight. A single write is sent in t
 the loop. Writes beyond the credit wait here. Used only in the background loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from collections import Counter, deque

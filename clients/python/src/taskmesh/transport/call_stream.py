@@ -4,8 +4,6 @@ Streams are short-lived, so that they stay within what proxies allow by default:
 (nginx) and 15 s (Envoy).
 """
 
-from __future__ import annotations
-
 import asyncio
 from http import HTTPStatus
 from typing import Any

@@ -4,8 +4,6 @@ The transport is grpclib, which runs on asyncio. The native core of grpcio does 
 blocks gevent, and hides the sockets that a forked child must close.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 from collections.abc import AsyncIterator, Callable, Coroutine

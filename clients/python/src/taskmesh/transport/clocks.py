@@ -1,7 +1,5 @@
 """Clocks that keep calls correct if this machine's time is wrong, or a test has frozen it."""
 
-from __future__ import annotations
-
 import time
 
 from ..times import now_ms

@@ -1,7 +1,5 @@
 """An application's connection to a mesh. Each process creates its own on first use."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Parses `taskmesh://[:token@]host[:port][?option=value]`. Its errors never show a value."""
 
-from __future__ import annotations
-
 import base64
 import re
 import ssl

@@ -1,7 +1,5 @@
 """Tracks whether a write has left the client, so that a timeout can report whether it was accepted."""
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Opens connections to nodes, directly or through an HTTP proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import ipaddress

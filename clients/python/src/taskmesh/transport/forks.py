@@ -1,7 +1,5 @@
 """Keeps a forked child from interfering with the connections and signals of its parent."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -4,8 +4,6 @@ gevent's locks work across native threads. eventlet's do not, so under eventlet 
 leave every future, event and log handler to the hub that uses it.
 """
 
-from __future__ import annotations
-
 import _thread
 import logging
 import socket

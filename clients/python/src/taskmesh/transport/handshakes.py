@@ -1,7 +1,5 @@
 """Explains why a node that accepts connections never serves one. gRPC reports only a closure."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Iterable

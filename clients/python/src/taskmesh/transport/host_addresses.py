@@ -4,8 +4,6 @@ Each lookup has a thread of its own, and a name has at most one in flight. In as
 lookups that hang would block the application's work and its exit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import encodings.idna
 import math

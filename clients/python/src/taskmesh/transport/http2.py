@@ -1,7 +1,5 @@
 """Adapts the HTTP/2 connections of grpclib to slow links and proxies."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

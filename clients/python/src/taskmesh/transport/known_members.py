@@ -4,8 +4,6 @@ A connection that opens after its seeds were replaced can then find the mesh. Fo
 share the table, because a prefork child may first connect long after the fork.
 """
 
-from __future__ import annotations
-
 import json
 import mmap
 import struct

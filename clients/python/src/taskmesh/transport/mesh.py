@@ -1,7 +1,5 @@
 """Routes calls to a mesh: discovers its nodes, follows the leader and resends calls."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random

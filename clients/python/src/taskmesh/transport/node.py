@@ -1,7 +1,5 @@
 """One address of the mesh, as a client sees it. Used only in the background loop."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable
 from typing import Any

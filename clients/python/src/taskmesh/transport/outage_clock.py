@@ -1,7 +1,5 @@
 """A clock for default timeouts, which stops while the mesh waits for Redis."""
 
-from __future__ import annotations
-
 from .clocks import monotonic
 
 

@@ -1,7 +1,5 @@
 """Classifies a failed call: rejected, certainly not applied, or perhaps applied."""
 
-from __future__ import annotations
-
 import enum
 from http import HTTPStatus
 

@@ -5,8 +5,6 @@ thread wakes during finalization, Python calls `pthread_exit`. That unwinds gree
 whose destructors free objects without the GIL and crash the process. A parked thread never wakes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reads PEM data that is given as text or as the path of a file."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import os

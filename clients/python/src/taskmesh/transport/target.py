@@ -3,8 +3,6 @@
 An explicit option wins over the parts of a connection string, and both win over variables.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import re

@@ -1,7 +1,5 @@
 """Client certificates and trusted CAs."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -3,8 +3,6 @@
 On a slow link, every call waits behind such a message. A resend would only add to the queue.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """The oldest mesh that this package works with."""
 
-from __future__ import annotations
-
 from ..errors import UnavailableError
 from ..gen.cluster_service_pb2 import GetClusterResponse
 from ..gen.task_service_pb2 import SubmitTaskRequest

@@ -1,7 +1,5 @@
 """Monitors a call only once it is slow, so that a fast one needs no second task."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

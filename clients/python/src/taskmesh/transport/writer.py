@@ -4,8 +4,6 @@ Any attempt waits for a full Redis. A workflow also waits out an outage, so that
 for one. Other callers get one try here, and only the deadline of `Mesh.call`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """Sends submissions and steps to the leader in batches. Used only in the background loop."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

@@ -3,8 +3,6 @@
 Used only in the background loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """One run of a handler, from its task's data to the outcome that is reported to the mesh."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

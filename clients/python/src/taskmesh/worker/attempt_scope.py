@@ -1,19 +1,16 @@
 """Gives each attempt its own span, and its own scope in Sentry if the application has imported it."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
+
+lazy from opentelemetry.trace import Span
 
 from ..gen.external_worker_service_pb2 import TaskToRun
 from ..tracing import activated, end_span, export_spans, fail_span, start_attempt_span
-
-if TYPE_CHECKING:
-    from opentelemetry.trace import Span
 
 #: How long a process that is about to exit waits for its spans and errors to be sent.
 FLUSH_SECONDS = 5.0

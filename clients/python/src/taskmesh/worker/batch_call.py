@@ -1,7 +1,5 @@
 """One call of a batch handler, from the data of its tasks to an outcome for each."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Generator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Collects the attempts that the leader has put in a batch, and gives them one slot."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from typing import Any

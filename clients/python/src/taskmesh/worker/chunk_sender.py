@@ -1,7 +1,5 @@
 """Sends the chunks that a worker's handlers stream."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import deque

@@ -1,7 +1,5 @@
 """Receives tasks for a framework that runs them itself, and reports their outcomes."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import sys

@@ -4,8 +4,6 @@ A witness is a node to which the worker holds a presence stream. The durations a
 protocol. See "Crash detection" in docs/reference/worker-protocol.md.
 """
 
-from __future__ import annotations
-
 import math
 from typing import NamedTuple
 

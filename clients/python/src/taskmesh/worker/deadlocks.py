@@ -1,7 +1,5 @@
 """Finds workflows that fill every slot while they wait for children that need one."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """The code of an exception and the exceptions that it wraps, as the mesh stores them."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import ssl

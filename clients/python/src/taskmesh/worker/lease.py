@@ -1,7 +1,5 @@
 """The lease under which this worker owns its tasks."""
 
-from __future__ import annotations
-
 import math
 import time
 

@@ -2,8 +2,6 @@
 well within its lease. See "Proxies" and "Unresponsive nodes" in docs/reference/worker-protocol.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

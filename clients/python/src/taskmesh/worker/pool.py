@@ -1,7 +1,5 @@
 """Supervises the processes that run synchronous tasks. Runs in the background loop."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """The entry point of a pool process, and the format of its messages."""
 
-from __future__ import annotations
-
 import importlib
 import logging
 import math

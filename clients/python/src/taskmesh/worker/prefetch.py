@@ -1,7 +1,5 @@
 """Decides when tasks may start. See "Start permits" in docs/reference/worker-protocol.md."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Iterable

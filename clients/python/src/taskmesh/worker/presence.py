@@ -6,8 +6,6 @@ that the nodes then end with status OK. The witnesses see the same as for a froz
 See "Crash detection" in docs/reference/worker-protocol.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence

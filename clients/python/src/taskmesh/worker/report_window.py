@@ -4,8 +4,6 @@ Keepalives share their stream, and a worker whose keepalives wait too long recon
 everything again. A proxy may also limit the size of the stream.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

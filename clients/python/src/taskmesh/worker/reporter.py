@@ -1,7 +1,5 @@
 """Sends the outcomes, progress and logs of a worker's attempts. Used only in the background loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any

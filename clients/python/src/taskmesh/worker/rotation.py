@@ -4,8 +4,6 @@ The addresses that the nodes advertise may be firewalled. Each round therefore t
 that has worked, and only one that has not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 

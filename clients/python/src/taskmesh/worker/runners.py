@@ -1,7 +1,5 @@
 """Runs handlers inside the worker's process: coroutines in a loop, and functions in threads."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress

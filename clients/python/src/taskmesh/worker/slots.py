@@ -1,7 +1,5 @@
 """A worker's slots and the attempts that wait for them. Used only in the background loop."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 from .attempt import Attempt

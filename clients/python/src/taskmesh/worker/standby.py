@@ -4,8 +4,6 @@ After an outage, the worker can then use whichever node returns first. A slow li
 and a slow node is spared further handshakes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Fails the attempts that run for too long. Used only in the background loop."""
 
-from __future__ import annotations
-
 import asyncio
 
 from ..client.app import App

@@ -1,7 +1,5 @@
 """A worker: its options, its runners, and its life from start to shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """Reads the messages of RabbitMQ, or of another broker that kombu supports, for a migration."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from functools import partial
 from typing import Any

@@ -3,8 +3,6 @@
 Every publisher imports this module, so it imports the migration only when one starts.
 """
 
-from __future__ import annotations
-
 import functools
 import importlib
 import signal

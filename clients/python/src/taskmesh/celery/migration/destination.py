@@ -1,7 +1,5 @@
 """Stores each message of a migration in exactly one queue, without decoding it."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

@@ -7,8 +7,6 @@ A task that has been delivered before is received as a worker would receive it. 
 attempt can tell whether a lost worker had acknowledged it, which makes it a dead letter instead.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Generator, Iterator
 from concurrent.futures import Future

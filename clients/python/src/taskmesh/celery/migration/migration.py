@@ -1,7 +1,5 @@
 """Copies the messages of some queues from one broker to another, and checks what remains."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections import Counter

@@ -4,8 +4,6 @@ kombu pops a message before it records it as unacknowledged, so a process that i
 one. Here, a message moves atomically to a holding list, which the next migration returns.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """What a migration needs from the broker that it reads."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`manage.py taskmesh_worker`: runs the project's tasks."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging
