@@ -826,7 +826,6 @@ def test_a_publish_does_not_follow_a_binding_that_has_expired(topic, monkeypatch
 
 
 def test_a_publish_follows_a_binding_that_is_a_plain_write(topic):
-    """Release 0.6 stores bindings that way."""
     topic.bind("a")
     assert topic.publish() == ["a"]
     prefix = f'kombu:"{topic.broker.transport.broker.key_prefix}{topic.name}"'
@@ -1092,11 +1091,8 @@ def test_another_result_with_the_same_id_does_not_stall_a_wait(twin):
     assert app.backend.result_consumer._waits == {}
 
 
-@pytest.mark.parametrize("has_each", [True, False], ids=["by pages", "on an older mesh"])
-def test_a_purge_counts_and_cancels_only_messages(has_each, monkeypatch):
+def test_a_purge_counts_and_cancels_only_messages(monkeypatch):
     monkeypatch.setattr(backlog, "PURGE_PAGE_SIZE", 2)
-    if not has_each:
-        monkeypatch.setattr(backlog, "EACH_VERSION", sys.maxsize)
     name = f"purged-{uuid.uuid4().hex[:8]}"
     eta = (datetime.now(UTC) + timedelta(hours=1)).isoformat()
     unlisted = Store.submit_change("message", {}, queue=name, requires=["celery"])

@@ -112,7 +112,7 @@ def test_queued_positional_arguments_survive_a_rename() -> None:
         before.delay(1, 2, c=3)
         before.with_options(metadata={"order": 7}).submit(1, 2, 3)
         app.submit_many([before.submission(1, 2)])
-        # Older clients store only the names, and older workers read only those.
+        # A task that was submitted by name has no record of the positions.
         app.submit("renamed", {"x": 2, "b": 1, "*args": [3]})
         assert captured.tasks[0].data == {"a": 1, "b": 2, "c": 3}
         shared_task(name="renamed")(lambda b, x, *more, c=0: [b, x, *more, c])

@@ -13,6 +13,7 @@ from taskmesh.gen import cluster_service_pb2_grpc as cluster_grpc
 from taskmesh.gen import task_service_pb2 as messages
 from taskmesh.gen import task_service_pb2_grpc as task_grpc
 from taskmesh.gen.cluster_service_pb2 import GetClusterResponse
+from taskmesh.times import now_ms
 
 
 @dataclass
@@ -35,7 +36,7 @@ class Call:
 
 class Leader(task_grpc.TaskServiceServicer, cluster_grpc.ClusterServiceServicer):
     def __init__(self) -> None:
-        self.version, self.term, self.credit_bytes = 8, 1, None
+        self.version, self.term, self.credit_bytes = 9, 1, None
         #: The member addresses that it reports.
         self.members: list[str] = []
         self.calls: list[Call] = []
@@ -85,6 +86,7 @@ class Leader(task_grpc.TaskServiceServicer, cluster_grpc.ClusterServiceServicer)
             leader_address=self.leader_address,
             term=self.term,
             version=self.version,
+            now_ms=now_ms(),
             members=[{"address": address} for address in self.members],
         )
 

@@ -17,7 +17,7 @@ DATA = "x" * 6_000_000
 
 class Cluster(cluster_service.ClusterServiceServicer):
     def GetCluster(self, request, context):
-        return GetClusterResponse(version=8)
+        return GetClusterResponse(version=9)
 
 
 class Tasks(service.TaskServiceServicer):

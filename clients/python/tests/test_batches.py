@@ -176,12 +176,6 @@ def test_a_batch_keeps_its_slot_until_every_task_has_ended(
     assert batched.node.reports.keys().isdisjoint([*first, second[0]])
 
 
-def test_a_task_without_a_batch_runs_alone(batched: Batched) -> None:
-    alone = {"text": "a", "batch": None}
-
-    assert list(map(batch_of, batched.run(alone, alone))) == [["a"], ["a"]]
-
-
 def test_a_recall_returns_a_task_that_waits_for_its_batch(batched: Batched) -> None:
     id = next(numbers)
     recalled, kept = batched.assign({"text": "recalled", "fence": 1}, "kept", id=id, size=3)

@@ -25,7 +25,6 @@ from taskmesh import (
     StepTimeoutError,
     Submission,
     TaskStoppedError,
-    UnavailableError,
     current_task,
 )
 from taskmesh.errors import sources_of, warn_once
@@ -341,17 +340,6 @@ def test_a_result_that_the_mesh_rejects_cannot_be_caught() -> None:
     with pytest.raises(TaskStoppedError, match="limited to 10000 steps"):
         mesh.once(App().task(lambda: current_task().step("pay", pay)))
     assert [(one.type, one.name) for one in mesh.facts] == [(pb.FACT_TYPE_STOPPED, "pay/charge")]
-
-
-def test_on_an_older_mesh_only_a_task_with_steps_waits() -> None:
-    async def require_version(*_: object) -> None:
-        raise UnavailableError("not_upgraded", "upgrade")
-
-    mesh: Any = Simulation()
-    mesh.known_version, mesh.require_version = 0, require_version
-
-    assert mesh.once(App().task(lambda: 1)) == 1
-    assert mesh.once(App().task(lambda: current_task().step("a", pytest.fail))).snooze_ms == 3_000
 
 
 def test_a_workflow_must_read_the_rejections_of_submit_many() -> None:

@@ -23,7 +23,7 @@ from taskmesh.transport.delivery import Delivery, current_delivery
 from taskmesh.transport.writes import outcomes_of
 
 WAIT_SECONDS = 30
-OUTDATED = "but the mesh has version 7: upgrade and start every node"
+OUTDATED = "but the mesh has version 8: upgrade and start every node"
 
 Connect = Callable[..., Connection]
 
@@ -372,7 +372,7 @@ def test_a_routine_leader_check_queries_one_follower(
 
 
 def test_nothing_is_sent_to_an_outdated_mesh(leader: Leader, connect: Connect) -> None:
-    leader.version = 7
+    leader.version = 8
     connection = connect()
     connection.retry_for = 0.5
 
@@ -380,30 +380,13 @@ def test_nothing_is_sent_to_an_outdated_mesh(leader: Leader, connect: Connect) -
         connection.run(connection.submit(task()))
 
     assert (raised.value.code, leader.calls) == ("not_upgraded", [])
-
-
-def test_an_option_that_the_mesh_would_ignore_is_rejected(leader: Leader) -> None:
-    newer = Submission("mail", options={"uses": {"llm": 1}})
-    with closing(App(leader.address)) as app:
-        rejected, accepted = app.submit_many([newer, Submission("mail")])
-        assert (rejected.code, rejected.field) == ("not_upgraded", "uses")
-        for call in (
-            lambda: app.submit("mail", on_dead="alert"),
-            lambda: app.submit_many([newer], atomic=True),
-            lambda: app.schedules.put("nightly", "@daily", "mail", on_dead="alert"),
-        ):
-            with pytest.raises(UnavailableError, match="requires mesh version 9"):
-                call()
-        assert [item.id for item in leader.items] == [accepted.id]
-
-        leader.version = 9
-        assert app.submit("mail", on_dead="alert").created
+    assert "requires mesh version 9 (taskmesh 0.7.0)" in str(raised.value)
 
 
 def test_a_worker_reports_an_outdated_mesh_once(
     leader: Leader, caplog: pytest.LogCaptureFixture
 ) -> None:
-    leader.version = 7
+    leader.version = 8
     with closing(App(leader.address)) as app:
         consumer = Consumer(app, ["default"], print, print)
         eventually("the worker has tried repeatedly", lambda: leader.cluster_queries >= 5)
@@ -412,26 +395,13 @@ def test_a_worker_reports_an_outdated_mesh_once(
     assert caplog.text.count(OUTDATED) == 1
 
 
-def test_a_node_that_omits_its_time_leaves_the_local_clock(
-    leader: Leader, connect: Connect
-) -> None:
-    write(connect(), task()).result(WAIT_SECONDS)
-
-    assert leader.calls[0].request.expires_at_ms > time.time() * 1000
-
-
-def test_a_preview_needs_mesh_version_9(leader: Leader) -> None:
-    with closing(App(leader.address)) as app, pytest.raises(UnavailableError, match="version 9"):
-        app.preview_many("cancel", queue="mail")
-
-
 def test_a_call_waits_for_a_mesh_that_is_starting(leader: Leader, connect: Connect) -> None:
     leader.version = 1
     responses = write(connect(), task())
     eventually("the client asks again", lambda: leader.cluster_queries > 2)
     assert leader.calls == []
 
-    leader.version = 8
+    leader.version = 9
 
     assert responses.result(WAIT_SECONDS)[0].created
 

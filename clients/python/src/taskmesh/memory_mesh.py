@@ -31,7 +31,6 @@ from .times import now_ms
 from .transport.channel import Channels
 from .transport.connection import Connection
 from .transport.node import Method
-from .transport.versions import WORKFLOW_VERSION
 from .values import json_of
 from .worker.attempt import call_handler, current_task_of, start_run
 
@@ -43,8 +42,6 @@ MAX_EAGER_REPLAYS = 100
 
 
 class MemoryMesh(Connection):
-    known_version = WORKFLOW_VERSION
-
     def __init__(self) -> None:
         super().__init__(["memory"], Channels(), timeout=60)
         self._tasks: dict[str, task_pb2.Task] = {}

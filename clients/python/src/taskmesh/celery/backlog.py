@@ -1,7 +1,6 @@
 """Counts, reads and purges the messages in a queue of the mesh, which other tasks can share."""
 
 from collections.abc import Iterator
-from functools import partial
 
 from ..client.base import Client
 from ..client.store import Store
@@ -9,8 +8,6 @@ from ..gen.cluster_service_pb2 import WORKER_STATE_ACTIVE, ListWorkersRequest
 from ..gen.query_pb2 import FoundTask, Query, TaskRange
 from ..gen.task_pb2 import TASK_STATE_DELAYED, TASK_STATE_PENDING, Task, TaskState
 from ..gen.transaction_pb2 import Change, EachChange, ReportChange, TaskRef, Transaction
-from ..transport.versions import EACH_VERSION
-from ..transport.writer import until_available
 from .large_messages import PARTS_LABEL
 from .names import LABEL
 
@@ -63,11 +60,9 @@ def has_worker(app: Client, queue: str) -> bool:
 
 
 def purge(app: Client, queue: str, keeps_delayed: bool) -> int:
-    connection, listed = app.connection, 0
-    has_each = partial(connection.mesh.has_version, EACH_VERSION, connection.retry_for)
-    if connection.run(until_available(has_each)):
-        states = [TASK_STATE_PENDING] if keeps_delayed else [TASK_STATE_DELAYED, TASK_STATE_PENDING]
-        listed = sum(_cancel_listed(app.store, queue, state) for state in states)
+    connection = app.connection
+    states = [TASK_STATE_PENDING] if keeps_delayed else [TASK_STATE_DELAYED, TASK_STATE_PENDING]
+    listed = sum(_cancel_listed(app.store, queue, state) for state in states)
     # A search is slower, but it also finds the messages that are not on Celery's list.
     statuses = ["pending"] if keeps_delayed else ["pending", "scheduled"]
     waiting = {"queue": queue, "status": statuses}

@@ -11,7 +11,6 @@ from kombu.transport import virtual
 from ..errors import UnavailableError, invalid
 from ..redaction import redact_url
 from ..transport.connection_string import DEFAULT_PORT, SCHEME
-from ..transport.versions import MINIMUM_VERSION
 from .broker import OPTIONS, Broker
 from .channel import Channel
 from .connection import settings_of
@@ -58,7 +57,7 @@ class Transport(virtual.Transport):
     def establish_connection(self) -> Any:
         self.broker.require_listener()
         connection = self.broker.app.connection
-        connection.run(connection.require_version("the Celery transport", MINIMUM_VERSION))
+        connection.run(connection.reach_mesh())
         return super().establish_connection()
 
     def close_connection(self, connection: Any) -> None:

@@ -75,7 +75,7 @@ class Conversions:
 
 
 def convert(broker: Broker, queue: str) -> bool:
-    """Returns False if more messages can appear: from a worker or publisher of 0.6.0, or a retry."""
+    """Returns False if more messages can appear: by a retry, or once a held one is returned."""
     try:
         with unless_forbidden():
             return not broker.key_prefix or _Conversion(broker, queue).run()

@@ -34,7 +34,6 @@ from ..steps.step_values import step_json
 from ..task_info import Status, StepFailure, StepInfo, TaskInfo
 from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds, seconds_of
 from ..transport.connection import Connection, with_timeout
-from ..transport.versions import WORKFLOW_VERSION
 from ..transport.writer import name_writer
 from ..values import MismatchError, restore
 from .option_values import Priority, wire_priority
@@ -266,7 +265,6 @@ class Handle[R]:
         return resolution
 
     async def _resolve(self, resolution: Resolution) -> TaskInfo:
-        await self._connection.require_version("resolve", WORKFLOW_VERSION)
         request = RetryTaskRequest(id=self.id, resolution=resolution)
         response = await self._connection.change(lambda node: node.tasks.RetryTask, request)
         return TaskInfo.of(response.task)

@@ -10,7 +10,6 @@ from ..transport.connection import Connection
 from .search import MAX_IDS, strict_filter_of
 
 BulkAction = Literal["cancel", "retry", "delete"]
-PREVIEW_VERSION = 9
 RELATIVES = ("dependent", "descendant", "restored")
 
 
@@ -99,7 +98,6 @@ async def _pages(
     request.filter.CopyFrom(strict_filter_of(base.filters) or TaskFilter())
 
     async def send() -> Any:
-        await connection.require_version("preview", PREVIEW_VERSION)
         # A change adds its operation to the request, and each page needs its own.
         copy = type(request).FromString(request.SerializeToString())
         if changes:

@@ -15,7 +15,6 @@ from ..round_trip import untyped_json
 from ..task_info import Backoff, KeyScope, Retention, backoff_of, key_scope_of, time_of, uses_of
 from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds
 from ..transport.connection import Connection
-from ..transport.versions import OPTIONS_VERSION, newer_option
 from .handle import Handle
 from .options import Options, apply_declarations, child_key, submission_of
 from .variants import variants
@@ -319,18 +318,13 @@ class Schedules:
         return [Schedule.of(schedule) for schedule in response.schedules], response.next_after
 
     async def _put(self, request: schedule_service_pb2.PutScheduleRequest) -> Any:
-        await self._prepare(request)
+        apply_declarations(request.task, self._defaults_of)
         return await self._connection.change(lambda node: node.schedules.PutSchedule, request)
 
     async def _sync(self, request: schedule_service_pb2.SyncSchedulesRequest) -> Any:
         for put in request.schedules:
-            await self._prepare(put)
+            apply_declarations(put.task, self._defaults_of)
         return await self._connection.change(lambda node: node.schedules.SyncSchedules, request)
-
-    async def _prepare(self, request: schedule_service_pb2.PutScheduleRequest) -> None:
-        apply_declarations(request.task, self._defaults_of)
-        if option := newer_option(request.task):
-            await self._connection.require_version(option, OPTIONS_VERSION)
 
 
 def _request(
@@ -354,9 +348,7 @@ def _request(
         misfire=policy,
         start_at_ms=_wire_time("start_at", spec.start_at),
         end_at_ms=_wire_time("end_at", spec.end_at),
-        clear=schedule_service_pb2.ClearedScheduleFields(
-            start_at=True, end_at=True, limit=True, task_options=True
-        ),
+        clear=schedule_service_pb2.ClearedScheduleFields(start_at=True, end_at=True, limit=True),
     )
     with converting(
         "cron", spec.cron, "a cron expression, or an interval in seconds or as a timedelta"

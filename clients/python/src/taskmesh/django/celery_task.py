@@ -15,14 +15,12 @@ from typing import Any, NoReturn, cast, overload
 from ..client.app import EXTRA_ARGUMENTS, error_types
 from ..client.handle import Handle
 from ..client.options import Options, submission_of
-from ..errors import NonRetryableError, RetryAfterError, TaskmeshError, UnavailableError, invalid
-from ..gen.steps_pb2 import ListTaskStepsRequest
+from ..errors import NonRetryableError, RetryAfterError, TaskmeshError, invalid
 from ..gen.workflow_pb2 import SyncWorkflowRequest
 from ..local_mesh import LocalMesh
 from ..soft_timeout import run_function_with_limit
 from ..steps.current_task import CurrentTask, current_task
 from ..steps.engine import Engine
-from ..transport.versions import WORKFLOW_VERSION
 from ..validation import MAX_ATTEMPTS, MAX_METADATA, MAX_TEXT_LENGTH
 from ..values import MismatchError
 from ..worker.attempt import MAX_RETRY_DELAY_SECONDS
@@ -351,16 +349,7 @@ def _raise_if_revoked(current: CurrentTask) -> None:
 
 
 async def _received_events(engine: Engine) -> Container[str]:
-    """Until the mesh is upgraded, they are listed among the task's steps."""
     connection, task = engine.run.connection, engine.run.assigned
-    try:
-        await connection.require_version("events", WORKFLOW_VERSION)
-    except UnavailableError as error:
-        if error.code != "not_upgraded":
-            raise
-        request = ListTaskStepsRequest(id=task.task_id, fence=task.fence)
-        page = await connection.read(lambda node: node.tasks.ListTaskSteps, request)
-        return {step.name for step in page.steps}
     sync = SyncWorkflowRequest(id=task.task_id, fence=task.fence, is_refresh=True)
     state = await connection.read(lambda node: node.tasks.SyncWorkflow, sync)
     return {event.name for event in state.events}

@@ -11,14 +11,11 @@ from typing import NoReturn
 
 from ..errors import RefusedError, TaskmeshError, TaskStoppedError
 from ..gen import workflow_pb2 as pb
-from ..gen.steps_pb2 import STEP_KIND_FACT, StepWrite, Suspension
-from ..transport.versions import WORKFLOW_VERSION
+from ..gen.steps_pb2 import STEP_KIND_FACT, StepWrite
 from .mode import Mode, Signal
 from .names import quoted
 from .run import Interrupted, Run
 
-#: How long a task waits for a mesh that is being upgraded.
-UPGRADE_WAIT_MS = 3_000
 STATUS_AFTER = {
     pb.FACT_TYPE_STARTED: pb.CALL_STATUS_OPEN,
     pb.FACT_TYPE_TRY_FAILED: pb.CALL_STATUS_OPEN,
@@ -66,8 +63,8 @@ class Journal:
         self._waiters: list[tuple[int, Callable[[], object]]] = []
         #: Set while the callbacks of a write are running.
         self._deferred: list[Callable[[], object]] | None = None
-        #: The sequence up to which facts are durable. It is -1 until the mesh's version is known.
-        self._durable = 0 if run.connection.known_version >= WORKFLOW_VERSION else -1
+        #: The sequence up to which facts are durable.
+        self._durable = 0
         self._is_sending = False
 
     @property
@@ -102,7 +99,6 @@ class Journal:
                 callback()
             else:
                 self._waiters.append((self.sequence, callback))
-                self._start_sending()
 
     def defer(self, callback: Callable[[], object]) -> bool:
         """Returns whether the callbacks of a write are running. It then calls this one last."""
@@ -134,9 +130,6 @@ class Journal:
 
     def give_up(self, error: Exception) -> NoReturn:
         """Ends a run that cannot read or write its journal."""
-        if isinstance(error, TaskmeshError) and error.code == "not_upgraded":
-            self._run.is_halted = True
-            self._run.suspend(Suspension(snooze_ms=UPGRADE_WAIT_MS))
         self._run.fail(error, halts=True)
 
     def _start_sending(self) -> None:
@@ -149,7 +142,6 @@ class Journal:
 
     async def load(self) -> None:
         try:
-            await self._require_version()
             self.calls = await self.sync(is_refresh=False)
         except TaskmeshError as error:
             self.load_error = error
@@ -181,12 +173,6 @@ class Journal:
                     self.events.setdefault(event.name, []).append(event)
         return listed
 
-    async def _require_version(self) -> None:
-        if self._durable < 0:
-            check = partial(self._run.connection.require_version, "steps", WORKFLOW_VERSION)
-            await self._run.retrying(check)
-            self._durable = 0
-
     async def _send_all(self) -> None:
         """One group is in flight at a time, so the durable facts are always a prefix."""
         while True:
@@ -195,7 +181,7 @@ class Journal:
             with suppress(Interrupted):
                 await self._send(group)
             with self._run.lock:
-                self._durable = group[-1].fact.sequence if group else max(0, self._durable)
+                self._durable = group[-1].fact.sequence
                 self._notify_waiters()
                 if not self._unsent:
                     self._is_sending = False
@@ -214,7 +200,6 @@ class Journal:
 
     async def _send(self, group: list[StepWrite]) -> None:
         try:
-            await self._require_version()
             await (
                 self._write(group[0])
                 if len(group) == 1

@@ -36,8 +36,6 @@ class Connection:
 
     #: Whether tasks stay in this process, as in the eager and capture modes.
     is_local = False
-    #: The mesh is known to have at least this version.
-    known_version = 0
 
     def __init__(
         self,
@@ -52,6 +50,7 @@ class Connection:
         self._transfers = PerProcess(TransferClock)
         self._mesh = PerProcess(lambda: Mesh(seeds, channels, self._transfers.get(), self.outage))
         self._background = PerProcess(create_loop)
+        self._has_reached_mesh = False
         self.timeout = timeout
         #: The window for starting retries. The last try needs time to report its failure.
         self.retry_for = timeout - min(2.0, timeout / 2)
@@ -161,12 +160,11 @@ class Connection:
         )
         return bool(response.created)
 
-    async def require_version(self, field: str, version: int) -> None:
-        if self.known_version < version:
-            await until_available(
-                partial(self.mesh.require_version, field, self.retry_for, version)
-            )
-            self.known_version = max(self.known_version, version)
+    async def reach_mesh(self) -> None:
+        """Raises if no mesh of a supported version responds. After a success, it does nothing."""
+        if not self._has_reached_mesh:
+            await until_available(partial(self.mesh.read_cluster, self.retry_for))
+            self._has_reached_mesh = True
 
     async def read(self, method: Method, request: Any) -> Any:
         call = partial(self.mesh.call, method, lambda _: request, retry_for=self.retry_for)

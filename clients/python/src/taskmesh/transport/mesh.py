@@ -17,7 +17,6 @@ from grpclib.const import Status
 from ..errors import RefusedError, TaskmeshError, UnavailableError
 from ..gen.cluster_service_pb2 import GetClusterRequest, GetClusterResponse
 from ..gen.operation_pb2 import Operation
-from ..gen.task_service_pb2 import SubmitTaskRequest
 from .channel import Channel, Channels, RpcError
 from .clocks import LogClock, monotonic
 from .delivery import current_delivery
@@ -34,7 +33,7 @@ from .outcomes import (
     problem_of,
 )
 from .transfer_clock import TransferClock
-from .versions import MINIMUM_VERSION, OPTIONS_VERSION, newer_option, not_upgraded, version_error
+from .versions import MINIMUM_VERSION, version_error
 from .watchdog import Watchdog
 from .writer import until_available
 
@@ -215,27 +214,6 @@ class Mesh:
             return await self.call(method, lambda _: request, retry_for=retry_for, is_write=True)
 
         return await until_available(partial(self.with_log_time_expiry, send))
-
-    async def require_version(self, field: str, retry_for: float, version: int) -> None:
-        """Nodes of the previous release would silently ignore the field."""
-        if not await self.has_version(version, retry_for):
-            raise not_upgraded(field, version)
-
-    async def unsupported(
-        self, tasks: Sequence[SubmitTaskRequest], retry_for: float
-    ) -> dict[int, UnavailableError]:
-        """By position, the errors of the submissions with an option that the mesh would ignore."""
-        if self._version >= OPTIONS_VERSION:
-            return {}
-        options = {at: name for at, task in enumerate(tasks) if (name := newer_option(task))}
-        if not options or await self.has_version(OPTIONS_VERSION, retry_for):
-            return {}
-        return {at: not_upgraded(name, OPTIONS_VERSION) for at, name in options.items()}
-
-    async def has_version(self, version: int, retry_for: float) -> bool:
-        if self._version < version:
-            self._version = (await self.read_cluster(retry_for)).version
-        return self._version >= version
 
     async def read_cluster(self, retry_for: float) -> GetClusterResponse:
         cluster: GetClusterResponse = await self.call(
@@ -501,9 +479,7 @@ class Mesh:
             return False
         remember_members(self._seeds, (member.address for member in cluster.members))
         self._version = cluster.version
-        # Release 0.6.0 omits it.
-        if cluster.now_ms:
-            self.log_clock.observe(cluster.now_ms, sent_at)
+        self.log_clock.observe(cluster.now_ms, sent_at)
         if 0 < self._term < cluster.term:
             for response, (abandon, address) in self._batches.items():
                 if address != cluster.leader_address and not response.done():

@@ -73,8 +73,6 @@ class Writes:
         data_bytes = sum(len(task.data.encode()) for task in tasks)
         _require_at_most(data_bytes, MAX_ATOMIC_BYTES, "bytes of data")
         deadline, delivery = self._now() + self._retry_for, current_delivery.get()
-        for error in (await self._mesh.unsupported(tasks, self._retry_for)).values():
-            raise error
 
         async def send(expires_at_ms: int) -> SubmitTasksResponse:
             response: SubmitTasksResponse = await self._mesh.call(
@@ -113,11 +111,8 @@ class Writes:
     ) -> BatchResponse[SubmitTaskResponse]:
         deadline = self._now() + batch.retry_for
         tasks, deliveries = batch.items, batch.deliveries
-        rejected = await self._mesh.unsupported(tasks, batch.retry_for)
         # The positions of the tasks in the request.
-        sent = [index for index in range(len(tasks)) if index not in rejected]
-        if not sent:
-            return BatchResponse(list(rejected.values()))
+        sent = list(range(len(tasks)))
         # An earlier attempt of the parent may have submitted a child.
         may_exist = any(task.parent for task in tasks) or any(one.is_resend for one in deliveries)
 
@@ -154,7 +149,7 @@ class Writes:
         response = await self._mesh.with_log_time_expiry(send)
         outcomes = outcomes_of([tasks[index] for index in sent], response.results)
         if len(sent) < len(tasks):
-            known = dict(zip(sent, outcomes, strict=True)) | rejected
+            known = dict(zip(sent, outcomes, strict=True))
             outcomes = [
                 known[index] if index in known else withdrawn_error() for index in range(len(tasks))
             ]

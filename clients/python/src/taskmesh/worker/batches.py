@@ -109,7 +109,6 @@ class Batches:
         return attempt.assigned.type in self._types
 
     def add(self, attempt: Attempt) -> None:
-        """A mesh below version 9 names no batch, so its tasks run alone."""
         batch, attempt.batch = attempt.assigned.batch, None
         if batch.id not in self._forming:
             declared = self._types[attempt.assigned.type]
