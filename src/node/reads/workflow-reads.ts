@@ -43,6 +43,7 @@ import {
 } from "../../queue/redis/steps/invocations.js";
 import { cursorAt, decodePosition, firstPage } from "../../queue/redis/steps/journal-pages.js";
 import type { StoredJournal } from "../../queue/redis/steps/journal-reader.js";
+import { readMarks } from "../../queue/redis/steps/mark-reader.js";
 import { fromStepError } from "../../queue/redis/steps/retry-rules.js";
 import { listSteps } from "../../queue/redis/steps/step-listing.js";
 import { submissionIndex } from "../../queue/state/committed-entry.js";
@@ -147,16 +148,11 @@ export class NodeWorkflowReads implements WorkflowReads {
     });
   }
 
-  /** A page of a task's steps. */
+  /** A page of a task's steps, or with a fence, its marks. */
   steps(request: ListTaskStepsRequest): Promise<ListTaskStepsResponse> {
     const { id, fence, cursor, fromStep } = request;
     return this.#read(async () => {
-      // A worker that replayed this list could repeat a step.
-      requireThat(
-        fence === 0,
-        "fence",
-        "is not supported: upgrade the worker, or call SyncWorkflow",
-      );
+      if (fence !== 0) return this.#marks(id, fence);
       if (fromStep !== undefined) checkFromStep(fromStep);
       const { length, offset } = decodePosition(cursor);
       const stored = await this.#parts.reader.getJournal(id, length);
@@ -165,6 +161,16 @@ export class NodeWorkflowReads implements WorkflowReads {
       if (rejection !== undefined) throw rejection;
       return listSteps(stored, offset, fromStep);
     });
+  }
+
+  async #marks(id: string, fence: number): Promise<ListTaskStepsResponse> {
+    const stored = await readMarks(this.#parts.reader, id);
+    if (stored?.state.status !== TaskStatus.RUNNING || stored.state.fence !== fence)
+      throw attemptFinishedError(id, fence);
+    // The caller would otherwise repeat them.
+    const rule = "must be 0 for a task with steps: upgrade the worker, or call SyncWorkflow";
+    requireThat(!stored.hasSteps, "fence", rule);
+    return { steps: stored.marks, nextCursor: "", failures: [], undone: [] };
   }
 
   async #read<T>(read: (index: number) => Promise<T>): Promise<T> {

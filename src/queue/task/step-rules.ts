@@ -1,4 +1,4 @@
-// Validates facts, events and suspensions before they enter the log.
+// Validates facts, marks, events and suspensions before they enter the log.
 import { QueueError, requireThat } from "../../contract/errors.js";
 import { jsonFaultOf } from "../../contract/input/json-text.js";
 import {
@@ -25,12 +25,22 @@ const SCOPE_RULE = `must have at most ${STEP_LIMITS.scopeLength} characters`;
 const DIGEST_RULE = `must have at most ${STEP_LIMITS.digestLength} characters`;
 const DURATION_RULE = `must be at most ${SUBMISSION_LIMITS.aheadMs} ms (ten years)`;
 
+const MARK_NAME = new RegExp(`^${RESERVED_STEP_PREFIX}(start|final):\\d{1,16}$`);
+
+/** Whether it records that an attempt has started, or that its task must not run again. */
+export function isMark({ kind, name }: Pick<StepWrite, "kind" | "name">): boolean {
+  return kind === StepKind.RUN && MARK_NAME.test(name);
+}
+
 /** @throws QueueError "invalid_field" */
-export function checkStep({ kind, fact, value }: StepWrite): void {
-  if (kind !== StepKind.FACT || fact === undefined) {
-    const message = "a step needs the kind FACT and a fact: upgrade the worker";
-    throw new QueueError("invalid_field", message, { field: "fact" });
+export function checkStep(step: StepWrite): void {
+  const { kind, fact, value } = step;
+  if (fact === undefined) {
+    requireThat(isMark(step), "fact", "is required for a step: upgrade the worker");
+    requireThat(value === "", "value", "must be empty for a mark");
+    return;
   }
+  requireThat(kind === StepKind.FACT, "kind", "must be FACT if fact is set");
   checkFact(fact, value);
 }
 

@@ -299,17 +299,38 @@ test("invalid facts are rejected one by one, and large results take several page
   await expect(run.sync("x")).rejects.toMatchObject({ code: "invalid_cursor" });
 });
 
+const withoutFact = ({ id, task }: Run, name: string) => ({
+  steps: [{ taskId: id, fence: task.fence, kind: StepKind.RUN, name, value: "" }],
+  queues: [],
+});
+const listMarks = ({ id, task }: Run) =>
+  call("listTaskSteps", { id, fence: task.fence, cursor: "" });
+
 test("a worker can neither record nor replay steps without facts", async () => {
-  const { id, task } = await Run.start();
-  const steps = [{ taskId: id, fence: task.fence, kind: StepKind.RUN, name: "x", value: "1" }];
+  const run = await Run.start();
   const rejection = { code: "invalid_field", message: matching("upgrade the worker") };
 
-  expect(await call("recordSteps", { steps, queues: [] })).toMatchObject({
-    rejected: [{ problem: rejection }],
-  });
-  await expect(call("listTaskSteps", { id, fence: task.fence, cursor: "" })).rejects.toMatchObject(
-    rejection,
-  );
+  for (const name of ["charge", "taskmesh:undoable:1:1:charge"])
+    expect(await call("recordSteps", withoutFact(run, name))).toMatchObject({
+      rejected: [{ problem: rejection }],
+    });
+  await run.record(CHARGED);
+  await expect(listMarks(run)).rejects.toMatchObject(rejection);
+});
+
+test("the next attempt finds the marks of an earlier one, which operators do not see", async () => {
+  const first = await Run.start();
+  const { fence } = first.task;
+  const names = [`taskmesh:start:${fence}`, `taskmesh:final:${fence}`];
+  for (const name of names)
+    expect(await call("recordSteps", withoutFact(first, name))).toMatchObject({ rejected: [] });
+  expect(await mesh.http.expectOk("GET", `/tasks/${first.id}/steps`)).toMatchObject({ steps: [] });
+  await mesh.http.expectOk("POST", `/tasks/${first.id}/events/ok`);
+
+  const second = await first.resume();
+
+  expect((await listMarks(second)).steps).toMatchObject(names.map((name) => ({ name, fence })));
+  await expect(listMarks(first)).rejects.toMatchObject({ code: "already_ended" });
 });
 
 test("two parents wait for one child with a unique key, which runs once", async () => {

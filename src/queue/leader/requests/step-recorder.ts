@@ -1,4 +1,4 @@
-// Commits facts and events. Only Redis knows a task's earlier steps, so a write is normally acknowledged when
+// Commits facts, marks and events. Only Redis knows a task's earlier steps, so a write is normally acknowledged when
 // Redis has applied its entry and returned a verdict. If the leader has seen every step of a task, it can check
 // the limits itself and acknowledges at the commit.
 import { attemptFinishedError, QueueError, taskNotFound } from "../../../contract/errors.js";
@@ -243,10 +243,10 @@ export class StepRecorder {
   }
 }
 
-/** A fact's name makes a resend harmless. */
+/** A fact's name makes a resend harmless. A mark does not count toward the user's limits. */
 function storedFormOf(step: StepWrite): StepWrite {
   const { taskId, fence, kind, value, fact } = step;
-  if (fact === undefined) return step;
+  if (fact === undefined) return { ...step, reserved: true, eventId: undefined };
   const name = `${fence}:${fact.type === FactType.STOPPED ? "stop" : fact.sequence}`;
   // A task that has reached its limit must still be able to roll back.
   const isCounted =

@@ -118,10 +118,11 @@ interface PageHeader {
   readonly knownEvents: number;
 }
 
-async function readRecords(
+/** Returns undefined if there is no such task. @throws RedisUnavailable */
+export async function readRecords(
   keyspace: Keyspace,
   id: string,
-  length: number | undefined,
+  length?: number,
 ): Promise<{ state: RunState; knownEvents: number; records: StepRecord[] } | undefined> {
   const records: StepRecord[] = [];
   const readPage = async (last = Infinity): Promise<PageHeader | undefined> => {
