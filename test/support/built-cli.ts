@@ -32,15 +32,10 @@ export const REGISTRY_CERTIFICATES = {
 };
 const NOT_INHERITED = /^(TASKMESH_(?!REDIS_SERVER$)|npm_|REDIS_URL$|NODE_EXTRA_CA_CERTS$)/;
 
-const LATE_OPTIMIZER = JSON.stringify(path.join(packageRoot, "test/support/late-optimizer.cjs"));
-/** The benchmarks share this file, and measure the product's own tuning. */
-const TEST_TUNING =
-  process.env["VITEST"] === undefined ? {} : { NODE_OPTIONS: `--require ${LATE_OPTIMIZER}` };
-
 /** Returns this process's environment without the variables that configure a mesh. */
 export function plainEnvironment(extra: NodeJS.ProcessEnv = {}): NodeJS.ProcessEnv {
   const inherited = Object.entries(process.env).filter(([name]) => !NOT_INHERITED.test(name));
-  return { ...Object.fromEntries(inherited), ...TEST_TUNING, ...extra };
+  return { ...Object.fromEntries(inherited), ...extra };
 }
 
 /** Starts the CLI in an empty directory. */

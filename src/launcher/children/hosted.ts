@@ -3,7 +3,7 @@
 import { logField, type Logger } from "../../platform/telemetry/logger.js";
 import { exitLineOf, reasonLineOf } from "../../tooling/exit.js";
 import type { ChildMessage } from "./child-message.js";
-import { maintainHeapHeadroom, tuneOptimizer } from "./v8-tuning.js";
+import { maintainHeapHeadroom } from "./heap-headroom.js";
 
 /** A node or gateway that runs until it is stopped. */
 export interface RunningComponent {
@@ -20,7 +20,6 @@ export interface HostOptions {
 /** Starts the component and runs it until a stop is requested, then exits the process. */
 export async function hostComponent(options: HostOptions): Promise<void> {
   const { logger } = options;
-  tuneOptimizer();
   maintainHeapHeadroom();
   const isSupervised = process.send !== undefined;
   // The parent may have exited while this process was loading, before any listener was attached.

@@ -6,7 +6,7 @@ import { withSettings } from "../../../../src/cli/init/machine-config.js";
 import { killQuietly } from "../../../../src/tooling/processes.js";
 import type { MachinePart } from "../../../../src/contract/fitness.js";
 import { loadConfig } from "../../../../src/platform/config/load.js";
-import { packageRoot, plainEnvironment } from "../../../support/built-cli.js";
+import { packageRoot } from "../../../support/built-cli.js";
 import { descendantsOf } from "../../../support/process-tree.js";
 import { waitFor } from "../../../support/wait-for.js";
 import { Network, type Settings } from "../network.js";
@@ -140,7 +140,7 @@ export class Servers {
     const server = [command, "server", "--config", this.#configOf(host)];
     this.#start(host, host, this.names.asClient(server), {
       ...this.disks.settingsOf(host),
-      NODE_OPTIONS: `${plainEnvironment()["NODE_OPTIONS"] ?? ""} --require ${SLOW_TURNS}`,
+      NODE_OPTIONS: `--require ${SLOW_TURNS}`,
       SLOW_TURNS_FILE: this.#slowTurnsFileOf(host),
     });
   }

@@ -24,7 +24,6 @@ test.for([["bun"], ["deno", "run", "--allow-all", "--no-lock"]] as const)(
   async ([runtime, ...flags], { skip }) => {
     if (!(await runProgram(runtime, ["--version"])).ok) skip(`${runtime} is not installed`);
     const env = plainEnvironment({
-      NODE_OPTIONS: "",
       DENO_NO_UPDATE_CHECK: "1",
       DO_NOT_TRACK: "1",
     });
