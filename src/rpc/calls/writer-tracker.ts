@@ -1,11 +1,9 @@
-// Finds the scope of the calling code. Before Node.js 24, an AsyncLocalStorage slows down every promise of its thread,
-// so tracking stops if handlers make no writes, and resumes when the mesh rejects one.
-// Code can also lose its context, as in a batcher's timer. Its writes then name an attempt that counts as untracked.
+// Finds the scope of the calling code, in its async context.
+// Code can lose its context, as in a batcher's timer. Its writes then name an attempt that counts as untracked.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { performance } from "node:perf_hooks";
 import type { Writer } from "../../gen/mesh/v1/writer.js";
 
-const MAX_ATTEMPTS_WITHOUT_WRITE = 1_000;
 /** For how long new attempts of a type count as untracked, after one of them has written outside its context. */
 const UNTRACKED_MS = 60_000;
 /** Matches the mesh's rejection of a producer. BullMQ passes only the text of an error to its backend. */
@@ -25,15 +23,13 @@ export interface WriterScope {
 interface RunningAttempt {
   readonly scope: WriterScope;
   readonly type: string;
-  /** Undefined if it is untracked. */
-  period: number | undefined;
+  /** Whether its code may write outside its scope. */
+  isUntracked: boolean;
   older: RunningAttempt | undefined;
   newer?: RunningAttempt | undefined;
 }
 
 class WriterTracker {
-  /** Identifies the current period of tracking. Undefined while tracking is stopped. */
-  period: number | undefined = 0;
   /** Set if the thread only runs tasks, so that all its writes belong to attempts. */
   isDedicated = false;
   /** Counts the overloaded writes that were reported to their callers. */
@@ -41,63 +37,45 @@ class WriterTracker {
   readonly #storage = new AsyncLocalStorage<WriterScope>();
   readonly #outside = outsideScope(
     () => this.#untracked(),
-    () => {
-      this.#hasOnlyUntracked = this.isDedicated;
-      this.resume();
-    },
+    () => void (this.#hasOnlyUntracked = this.isDedicated),
   );
   /** A dedicated thread does not search for an attempt until Redis has been full. */
   #hasOnlyUntracked = false;
   #untrackedTypes: Record<string, true> | undefined;
   #untrackedUntilMs = 0;
   #hasLostContext = false;
-  #lastPeriod = 0;
-  #attemptsWithoutWrite = 0;
   #newest: RunningAttempt | undefined;
 
   /** The scope for a write of the calling code. Undefined if it certainly has no attempt. */
   scopeOfWrite(): WriterScope | undefined {
     const scope = this.#storage.getStore();
     if (scope === undefined) return this.#newest && this.#outside;
-    this.#attemptsWithoutWrite = 0;
     // A timer keeps the context of the attempt that started it, and may serve later ones.
     const isStale = (this.isDedicated || this.#hasLostContext) && scope.writer === undefined;
     return isStale && this.#newest !== undefined ? this.#outside : scope;
   }
 
   run<T>(scope: WriterScope, code: () => T): T {
-    return this.period === undefined ? code() : this.#storage.run(scope, code);
+    return this.#storage.run(scope, code);
   }
 
   /** Like `run`, for the rest of the caller's code. */
   enter(scope: WriterScope): void {
-    if (this.period !== undefined) this.#storage.enterWith(scope);
+    this.#storage.enterWith(scope);
   }
 
-  isIn(scope: WriterScope): boolean {
-    return this.#storage.getStore() === scope;
-  }
-
-  resume(): void {
-    this.#attemptsWithoutWrite = 0;
-    this.period ??= this.#lastPeriod += 1;
-    // This enables the storage. A scope would leak if it were entered in a promise from before then.
-    this.#storage.run(this.#outside, () => undefined);
-  }
-
-  /**
-   * Registers an attempt until the returned function is called, which must happen once.
-   * @param period in which its code entered a scope
-   */
-  add(scope: WriterScope, period: number | undefined, type: string): () => void {
-    if ((this.#attemptsWithoutWrite += 1) === MAX_ATTEMPTS_WITHOUT_WRITE) {
-      this.period = undefined;
-      this.#storage.disable();
-    }
-    const attempt: RunningAttempt = { scope, type, period, older: this.#newest, newer: undefined };
+  /** Registers an attempt until the returned function is called, which must happen once. */
+  add(scope: WriterScope, type: string): () => void {
+    const attempt: RunningAttempt = {
+      scope,
+      type,
+      isUntracked: false,
+      older: this.#newest,
+      newer: undefined,
+    };
     if (this.#untrackedTypes !== undefined) {
       if (performance.now() > this.#untrackedUntilMs) this.#untrackedTypes = undefined;
-      else if (this.#untrackedTypes[type]) attempt.period = undefined;
+      else if (this.#untrackedTypes[type]) attempt.isUntracked = true;
     }
     if (this.#newest !== undefined) this.#newest.newer = attempt;
     this.#newest = attempt;
@@ -121,29 +99,28 @@ class WriterTracker {
     (this.#untrackedTypes ??= Object.create(null) as Record<string, true>)[type] = true;
     this.#untrackedUntilMs = performance.now() + UNTRACKED_MS;
     for (let attempt = this.#newest; attempt !== undefined; attempt = attempt.older)
-      if (attempt.type === type) attempt.period = undefined;
+      if (attempt.type === type) attempt.isUntracked = true;
     return true;
   }
 
-  /** The attempts whose code may lack their scope, newest first. They matter only while tracking is on. */
+  /** The attempts whose code may lack their scope, newest first. */
   #untracked(): WriterScope[] {
     const scopes: WriterScope[] = [];
-    const isAllTracked = this.period === 0 && !this.#hasLostContext && !this.#hasOnlyUntracked;
-    if (this.period === undefined || isAllTracked) return scopes;
+    if (!this.#hasLostContext && !this.#hasOnlyUntracked) return scopes;
     for (let attempt = this.#newest; attempt !== undefined; attempt = attempt.older)
-      if (this.#hasOnlyUntracked || attempt.period !== this.period) scopes.push(attempt.scope);
+      if (this.#hasOnlyUntracked || attempt.isUntracked) scopes.push(attempt.scope);
     return scopes;
   }
 }
 
 /** Code without a scope may belong to any untracked attempt, so it is a producer only once those have finished. */
-function outsideScope(untracked: () => WriterScope[], resume: () => void): WriterScope {
+function outsideScope(untracked: () => WriterScope[], onRejected: () => void): WriterScope {
   return {
     get writer() {
       return untracked().findLast(({ writer }) => writer !== undefined)?.writer;
     },
     waitForMemory: () => Promise.allSettled(untracked().map((scope) => scope.waitForMemory())),
-    onRejected: resume,
+    onRejected,
   };
 }
 

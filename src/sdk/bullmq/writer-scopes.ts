@@ -66,14 +66,11 @@ export function startingJobScope(held: HeldJob): WriterScope {
  */
 export class WorkerScope implements WriterScope {
   readonly waitForMemory: WaitForMemory;
-  readonly #jobs = new Map<HeldJob, { readonly period: number | undefined; untrack(): void }>();
-  /** The period of tracking in which BullMQ's loop is known to be in this scope. */
-  #loopPeriod: number | undefined;
+  /** Each job has the function that unregisters its attempt. */
+  readonly #jobs = new Map<HeldJob, () => void>();
 
   constructor(onError: (error: Error) => void) {
     this.waitForMemory = reportedWait(onError);
-    writerTracker.resume();
-    this.#loopPeriod = writerTracker.period;
   }
 
   get writer(): Writer | undefined {
@@ -85,30 +82,13 @@ export class WorkerScope implements WriterScope {
   }
 
   add(held: HeldJob): void {
-    const { period } = writerTracker;
-    this.#jobs.set(held, {
-      period,
-      untrack: writerTracker.add(
-        new JobScope(held, this.waitForMemory),
-        this.#loopPeriod,
-        held.attempt.assignment.type,
-      ),
-    });
+    const scope = new JobScope(held, this.waitForMemory);
+    this.#jobs.set(held, writerTracker.add(scope, held.attempt.assignment.type));
   }
 
   delete(held: HeldJob): void {
-    this.#jobs.get(held)?.untrack();
+    this.#jobs.get(held)?.();
     this.#jobs.delete(held);
-  }
-
-  /** Call it in the context of a job. If tracking has resumed, the loop enters the scope with its own next fetch. */
-  needsOwnFetch(held: HeldJob): boolean {
-    const { period } = writerTracker;
-    if (period === undefined || period === this.#loopPeriod) return false;
-    if (this.#jobs.get(held)?.period !== period || !writerTracker.isIn(this))
-      return held.isAutomatic;
-    this.#loopPeriod = period;
-    return false;
   }
 }
 

@@ -34,7 +34,6 @@ interface Frame {
 const insideMiddleware = new AsyncLocalStorage<HandlerRun>();
 
 export class HandlerRun implements WriterScope {
-  readonly trackingPeriod = writerTracker.period;
   /** Set if the run has ended before its handler did. */
   ending: Ending | undefined;
   /** Undefined if the handler has made no call. */

@@ -66,7 +66,7 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
   if (isLate(assignment)) return UNSTARTED_RESULT;
   const context = new AttemptContext(options);
   const { run } = context;
-  const untrack = writerTracker.add(run, run.trackingPeriod, assignment.type);
+  const untrack = writerTracker.add(run, assignment.type);
   try {
     const defaults = workflowOptionsOf(options.handler);
     const reading = defaults && run.workflow.configure(defaults);

@@ -214,8 +214,6 @@ export abstract class WorkerCalls extends EventCalls {
     if (consumer !== undefined && typeof concurrency === "number")
       consumer.concurrency = concurrency;
     const finishedOn = Date.now();
-    const active = this.meshQueue.held.get(job.id ?? "");
-    const needsOwnFetch = active !== undefined && consumer?.scope.needsOwnFetch(active) === true;
     const outcome = failure === undefined ? "completed" : "failed";
     const end = async (attempt: Transitions): Promise<Transitions["held"]> => {
       // The worker is pausing or closing, or has too many jobs, so the mesh must not fill this slot.
@@ -226,9 +224,7 @@ export abstract class WorkerCalls extends EventCalls {
     };
     const held = await this.#end(job.id ?? "", token, "moveToFinished", end, failure);
     const next =
-      fetchNext && !needsOwnFetch && this.closing === undefined
-        ? await consumer?.fetchNext(held)
-        : undefined;
+      fetchNext && this.closing === undefined ? await consumer?.fetchNext(held) : undefined;
     return { finishedOn, result: next ?? (held.isAutomatic ? undefined : []) };
   }
 }

@@ -7,7 +7,6 @@ import { SUPPORTED_VERSION } from "../../../../src/queue/state/mesh-version.js";
 import { toClientError } from "../../../../src/rpc/calls/client-errors.js";
 import { submissionOf } from "../../../../src/rpc/calls/submission.js";
 import { isReserveExhausted } from "../../../../src/rpc/calls/writer-scope.js";
-import { writerTracker } from "../../../../src/rpc/calls/writer-tracker.js";
 import { taskmeshBackend } from "../../../../src/sdk/bullmq/index.js";
 import { Session } from "../../../../src/sdk/bullmq/session.js";
 import { lazyConnection } from "../../../../src/sdk/client/connect.js";
@@ -194,7 +193,7 @@ test("a handler can submit, send events and edit with a client", async () => {
   await expect(client.submit("unhandled", 1)).rejects.toMatchObject(FULL);
 });
 
-test("tracking stops while handlers make no writes, and resumes when Redis is full", async () => {
+test("attempts that started before Redis was full can write, and a producer cannot", async () => {
   const app = application("quiet");
   const [queue, first, last] = [app.queue(), gate(), gate()];
   const names = ["first", "adds", "adds", "last"];
@@ -205,14 +204,11 @@ test("tracking stops while handlers make no writes, and resumes when Redis is fu
     await { first, last }[name]?.opened;
     await next.add("next", {});
   });
-  const idle = { writer: undefined, waitForMemory: () => Promise.resolve() };
-  for (let attempts = 0; attempts < 1_000; attempts++) writerTracker.add(idle, undefined, "idle")();
   await waitForCounts(queue, { active: 1 });
   await startWorker({
     quiet: () => first.opened.then(async () => (await client.submit("unhandled", 1)).id),
   });
   onTestFinished(await fillRedis(mesh));
-  expect(writerTracker.period).toBeUndefined();
 
   first.open();
   await native.result();
