@@ -3,7 +3,6 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { QueueError, requireThat } from "../../contract/errors.js";
 import { type WatchTasksRequest, WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
-import { linkedAbortController } from "../../platform/timers/linked-abort.js";
 import { isRedisFailure } from "../../queue/redis/errors.js";
 import {
   EventsGone,
@@ -60,11 +59,12 @@ export class TaskEvents {
     requireThat(request.ids.length <= MAX_WATCH_FILTER_ITEMS, "ids", rule);
     requireThat((request.queues?.queues.length ?? 0) <= MAX_WATCH_FILTER_ITEMS, "queues", rule);
     requireQueueName(request.queue);
-    const stop = linkedAbortController(signal, this.#closing.signal);
+    const stop = new AbortController();
+    const stopSignal = AbortSignal.any([stop.signal, signal, this.#closing.signal]);
     const closeTail = this.#options.tail.open();
     try {
       const from = await this.#startPosition(request);
-      yield* this.#follow(request, from, stop.signal);
+      yield* this.#follow(request, from, stopSignal);
     } finally {
       closeTail();
       stop.abort();

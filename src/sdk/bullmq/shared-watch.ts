@@ -3,7 +3,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { WatchTasksResponse as Change } from "../../gen/mesh/v1/task_service.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
-import { linkedAbortController } from "../../platform/timers/linked-abort.js";
 import { WATCH_RETRY_MS } from "../../rpc/calls/fixed-limits.js";
 import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import type { WatchPosition, WatchRequest, WatchStep } from "../../rpc/calls/task-watch.js";
@@ -142,7 +141,8 @@ export class SharedWatch {
 
   /** Runs one watch, until a listener joins or all have left. */
   async #follow(): Promise<void> {
-    const stop = linkedAbortController(this.#inUse.signal);
+    const stop = new AbortController();
+    const stopSignal = AbortSignal.any([stop.signal, this.#inUse.signal]);
     let position = this.#servedListeners()
       .map(({ next }) => next)
       .reduce((earliest, next) => (isBefore(next, earliest) ? next : earliest));
@@ -154,9 +154,9 @@ export class SharedWatch {
     try {
       for await (const step of this.#open(
         requestOf([...this.#served.keys()], position),
-        stop.signal,
+        stopSignal,
       )) {
-        if (stop.signal.aborted) break;
+        if (stopSignal.aborted) break;
         stopTimer ??= startTimer(MIN_WATCH_MS, allowRestart);
         if (step.kind === "changes") this.#deliver(step.changes, step.next);
         else this.#reset(step, position);

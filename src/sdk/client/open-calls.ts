@@ -1,6 +1,6 @@
 // Tracks a client's calls in flight and limits their number. A call is aborted by its timeout, its caller's
 // signal or close().
-import { SharedSignals } from "../../platform/timers/linked-abort.js";
+import { SharedSignals } from "../../platform/timers/shared-signals.js";
 import type { CallLimits } from "../../rpc/calls/mesh-caller.js";
 import { toClientError, TaskmeshError, UnavailableError } from "../../rpc/calls/client-errors.js";
 import { DEFAULT_RETRY_AFTER_MS } from "../../rpc/calls/fixed-limits.js";

@@ -4,7 +4,6 @@ import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { positionAfter, type WatchRequest, type WatchStep } from "../../rpc/calls/task-watch.js";
 import { type AttemptOutcomeWord, outcomeName, statusName } from "../../contract/resources/task.js";
 import type { WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
-import { linkedAbortController } from "../../platform/timers/linked-abort.js";
 import { toClientError, invalidField, RefusedError } from "../../rpc/calls/client-errors.js";
 import {
   validateOptions,
@@ -48,7 +47,8 @@ export interface FinishedAttempt {
 
 /** A stream of changes to read with `for await`. Exiting the loop closes it. */
 export class TaskChanges implements AsyncIterable<TaskChange> {
-  readonly #abortController: AbortController;
+  readonly #stop = new AbortController();
+  readonly #signal: AbortSignal;
   readonly #steps: AsyncIterator<WatchStep>;
   #firstStep: Promise<IteratorResult<WatchStep>> | undefined;
 
@@ -63,11 +63,11 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
     signals: readonly AbortSignal[],
   ) {
     const request = requestOf(filter);
-    this.#abortController = linkedAbortController(...signals);
+    this.#signal = AbortSignal.any([this.#stop.signal, ...signals]);
     this.#steps =
       filter.ids?.length === 0
         ? { next: () => Promise.resolve({ done: true, value: undefined }) }
-        : mesh.watch(request, this.#abortController.signal)[Symbol.asyncIterator]();
+        : mesh.watch(request, this.#signal)[Symbol.asyncIterator]();
   }
 
   /**
@@ -98,11 +98,11 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
         for (const change of value.changes) yield changeFrom(change);
         step = await this.#steps.next();
       }
-      this.#abortController.signal.throwIfAborted();
+      this.#signal.throwIfAborted();
     } catch (error) {
       throw toClientError(error);
     } finally {
-      this.#abortController.abort();
+      this.#stop.abort();
       await this.#steps.return?.();
     }
   }

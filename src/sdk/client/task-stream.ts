@@ -1,6 +1,5 @@
 // Iterates over the live output of a task.
 import { type StreamItem, streamItemOf } from "../../contract/resources/stream-item.js";
-import { linkedAbortController } from "../../platform/timers/linked-abort.js";
 import { toClientError } from "../../rpc/calls/client-errors.js";
 import {
   FLAG,
@@ -31,11 +30,12 @@ export async function* streamOf(
   requireString("id", id);
   validateOptions(RULES, options);
   const { after = "", descendants = false, signal = closing } = options;
-  const stop = linkedAbortController(signal, closing);
+  const stop = new AbortController();
+  const stopSignal = AbortSignal.any([stop.signal, signal, closing]);
   try {
-    for await (const { items } of reader.pages({ id, after, descendants }, stop.signal)) {
+    for await (const { items } of reader.pages({ id, after, descendants }, stopSignal)) {
       for (const item of items) {
-        stop.signal.throwIfAborted();
+        stopSignal.throwIfAborted();
         yield streamItemOf(item);
       }
     }

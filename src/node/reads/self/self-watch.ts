@@ -1,6 +1,5 @@
 // Streams this node's status and events to watchers, at most a few times per second, with heartbeats in
 // between. It does no work without watchers.
-import { linkedAbortController } from "../../../platform/timers/linked-abort.js";
 import { repeat } from "../../../platform/timers/repeat.js";
 import {
   NodeStanding,
@@ -41,13 +40,14 @@ export class SelfWatch {
 
   /** Yields everything after the position in `request`, until `signal` is aborted or the node stops. */
   async *watch(request: WatchNodeRequest, signal: AbortSignal): AsyncIterable<WatchNodeResponse> {
-    const stop = linkedAbortController(signal, this.#closing.signal);
+    const stop = new AbortController();
+    const stopSignal = AbortSignal.any([stop.signal, signal, this.#closing.signal]);
     let wake = (): void => undefined;
     const stopPolling = repeat(() => wake(), POLL_INTERVAL_MS);
-    stop.signal.addEventListener("abort", () => wake());
+    stopSignal.addEventListener("abort", () => wake());
     const nextPoll = (): Promise<void> => new Promise((resolve) => (wake = resolve));
     try {
-      yield* this.#updates(request, stop.signal, nextPoll);
+      yield* this.#updates(request, stopSignal, nextPoll);
     } finally {
       stopPolling();
       stop.abort();

@@ -1,5 +1,4 @@
 // Links calls to abort signals that many of them share, such as that of an application request or of a closing client.
-// `AbortSignal.any` is unsuitable for that, because in Node.js 20 it leaves a reference in each source for every call.
 
 type Abortable = Pick<AbortController, "abort">;
 
@@ -35,21 +34,4 @@ export class SharedSignals {
     signal.removeEventListener("abort", shared.listener);
     this.#shared.delete(signal);
   }
-}
-
-const linked = new SharedSignals();
-
-/** Returns a controller that aborts with the first source. Abort it when the operation ends, which unlinks it. */
-export function linkedAbortController(...sources: readonly AbortSignal[]): AbortController {
-  const controller = new AbortController();
-  const aborted = sources.find((source) => source.aborted);
-  if (aborted !== undefined) {
-    controller.abort(aborted.reason);
-    return controller;
-  }
-  for (const source of sources) {
-    linked.join(source, controller);
-    controller.signal.addEventListener("abort", () => linked.leave(source, controller));
-  }
-  return controller;
 }
