@@ -26,8 +26,6 @@ const SCRIPT_READ = 'readFileSync(new URL(`./scripts/${file}`, import.meta.url),
 const THREAD_MODULES_READ =
   /createRequire\(import\.meta\.url\)\(\s*"[^"]+\/thread-modules\.cjs",?\s*\)/;
 
-/** Includes modules that only later versions of Node.js have. */
-const isNodeModule = (name: string): boolean => name.startsWith("node:") || isBuiltin(name);
 const read = (...parts: string[]): string => readFileSync(path.join(...parts), "utf8");
 
 function chunkOf(bundle: OutputBundle, file: string): OutputChunk {
@@ -86,12 +84,12 @@ const captureTimers: Plugin = {
   },
 };
 
-/** An ES module bundle has no `require`. The fallback is for Node.js 22 before 22.3. */
+/** An ES module bundle has no `require`. */
 const loadBuiltins: Plugin = {
   name: "load-builtins",
   renderChunk: (code) =>
     code.replace(/(?<![\w$.])require\("([^"]+)"\)/g, (call, name: string) =>
-      isNodeModule(name) ? `(process.getBuiltinModule?.("${name}") ?? ${call})` : call,
+      isBuiltin(name) ? `(process.getBuiltinModule("${name}"))` : call,
     ),
 };
 
@@ -121,7 +119,7 @@ const embedThread: Plugin = {
     for (const file of files) {
       const { code, imports, dynamicImports } = chunkOf(bundle, file);
       modules.push(`${JSON.stringify(file)}: Buffer.from(${JSON.stringify(code)}, "latin1")`);
-      for (const name of [...imports, ...dynamicImports]) if (!isNodeModule(name)) files.add(name);
+      for (const name of [...imports, ...dynamicImports]) if (!isBuiltin(name)) files.add(name);
     }
     const fileName = path.join("worker", THREAD_MODULES);
     this.emitFile({

@@ -31,8 +31,8 @@ export function paint(
   text: string,
   out: NodeJS.WriteStream = process.stdout,
 ): string {
-  // The check in Node.js 20's styleText skips a list of styles.
-  return out.isTTY && out.hasColors() ? styleText(style, text, { validateStream: false }) : text;
+  // A pipe gets no colours, even with FORCE_COLOR.
+  return out.isTTY ? styleText(style, text, { stream: out }) : text;
 }
 
 const clearCallbacks = new Set<() => void>();

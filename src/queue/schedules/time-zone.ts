@@ -34,18 +34,13 @@ export function isNativeZone(name: string): boolean {
   }
 }
 
+/** It uses `Intl`, because Temporal rejects names such as "BST" and "SystemV/EST5EDT" that stored schedules may have. */
 export class TimeZone {
   readonly #format: Intl.DateTimeFormat;
 
-  readonly #fixedOffsetMs: number;
-
   constructor(name: string) {
-    // Node.js 22 accepts "+05:30" and Node.js 20 does not, but either may have to run the schedule.
-    const [, sign, hours = "0", minutes = "0"] =
-      /^([+-])([01]\d|2[0-3])(?::?([0-5]\d))?$/.exec(name) ?? [];
-    this.#fixedOffsetMs = (sign === "-" ? -1 : 1) * (Number(hours) * 60 + Number(minutes)) * 60_000;
     this.#format = new Intl.DateTimeFormat("en-US", {
-      timeZone: sign === undefined ? name : "UTC",
+      timeZone: name,
       calendar: "gregory",
       hourCycle: "h23",
       ...{ era: "short", year: "numeric", month: "numeric", day: "numeric" },
@@ -62,7 +57,7 @@ export class TimeZone {
       ...([part("year"), part("month") - 1, part("day")] as const),
       ...([part("hour"), part("minute"), part("second")] as const),
     );
-    return wallMs - truncatedMs + this.#fixedOffsetMs;
+    return wallMs - truncatedMs;
   }
 
   /** The change after `fromMs`, up to `toMs`. The interval must be short enough to contain at most one. */

@@ -191,7 +191,7 @@ test("starting a worker keeps the source of its thread out of the application's 
   const source = `
     const { createWorker } = require("taskmesh-sdk/worker");
     const { places, credentials } = JSON.parse(process.env.MESH);
-    // From Node.js 22, only a last-resort collection empties the compilation cache.
+    // Only a last-resort collection empties the compilation cache.
     const liveBytes = () => (gc({ type: "major", flavor: "last-resort" }), gc(), process.memoryUsage().heapUsed);
     const before = liveBytes();
     const worker = createWorker({ ...places[0], ...credentials, handlers: { unused() {} } });
