@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { type FSWatcher, watch } from "node:fs";
 import path from "node:path";
-import { moduleFiles } from "../../worker/typescript/module-files.js";
+import { moduleFiles } from "./module-files.js";
 
 /** Debounce delay, because editors write a file in several steps. */
 const DEBOUNCE_MS = 100;

@@ -3,8 +3,8 @@
 import { access } from "node:fs/promises";
 import { resolve } from "node:path";
 import { pathToFileURL, fileURLToPath } from "node:url";
+import { runInNewContext } from "node:vm";
 import { isPlain, PLAIN_RULE } from "../../contract/input/text-rule.js";
-import { loadTypescriptFor, findSyntaxError } from "../typescript/load-typescript.js";
 import { UserModuleError, type UserModuleErrorCode } from "./errors.js";
 import type { TaskHandler, TaskType } from "./handler.js";
 import { describeThrown, failureOf } from "./outcome.js";
@@ -37,7 +37,6 @@ export async function loadUserTypes(
   }
   let stage = "a top-level await has not settled";
   const load = async (): Promise<ReadonlyMap<string, TaskType>> => {
-    await loadTypescriptFor(file);
     const loaded = (await import(pathToFileURL(file).href)) as object;
     if (!("default" in loaded)) {
       const reason = "has no default export: write `export default { type: handler }`";
@@ -57,7 +56,7 @@ export async function loadUserTypes(
     return await Promise.race([load(), timeout]);
   } catch (cause) {
     if (isUserModuleError(cause)) throw cause;
-    const reason = `failed to load: ${describeThrown(cause)}${await errorLocationOf(cause, file)}`;
+    const reason = `failed to load: ${describeThrown(cause)}${errorLocationOf(cause)}`;
     throw new UserModuleError("failed_to_load", file, reason, { cause });
   } finally {
     clearTimeout(timer);
@@ -139,15 +138,21 @@ function typeOf(type: string, value: unknown, file: string): TaskType {
 const SYNTAX_ERROR_LOCATION = /^(file:\/\/\S+|\/.+|[A-Za-z]:\\.+):(\d+)\n/;
 const STACK_FRAME = /^\s+at (?:.* \()?(file:\/\/[^\s)]+|\/[^)]+|[A-Za-z]:\\[^)]+):(\d+):\d+\)?$/gm;
 
-/**
- * Returns ` (path:line)`, or an empty string if the stack has no file outside node_modules.
- * @param module the absolute path of the loaded module
- */
-async function errorLocationOf(thrown: unknown, module: string): Promise<string> {
+/** Returns ` (path:line)`, or an empty string if the stack has no file outside node_modules. */
+function errorLocationOf(thrown: unknown): string {
   const { name, stack } = failureOf(thrown).error;
   const location = locationIn(stack);
-  if (location !== "" || name !== "SyntaxError") return location;
-  return locationIn(failureOf(await findSyntaxError(module)).error.stack);
+  return location === "" && name === "SyntaxError" ? locationIn(stackWithSource(thrown)) : location;
+}
+
+/** The stack of an ES module's syntax error lacks the source line. Node.js adds it when a script throws the error. */
+function stackWithSource(error: unknown): string {
+  try {
+    runInNewContext("throw error", { error }, { displayErrors: true });
+  } catch {
+    // This is the same error.
+  }
+  return failureOf(error).error.stack;
 }
 
 function locationIn(stack: string): string {

@@ -1,4 +1,2 @@
-// `node --import taskmesh/typescript worker.ts` runs TypeScript on a Node.js version without native support.
-import { loadTypescript } from "./load-typescript.js";
-
-loadTypescript();
+// Node.js runs TypeScript itself. This module only keeps `node --import taskmesh/typescript` a valid command.
+export {};

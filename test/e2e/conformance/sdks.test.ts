@@ -108,7 +108,7 @@ test.for([
 );
 
 test.for([
-  ["order.ts", process.execPath, "--import", "taskmesh/typescript", "order.ts"],
+  ["order.ts", process.execPath, "order.ts"],
   ["order.py", python.interpreter, "-B", "-m", "taskmesh", "worker", "-A", "order"],
 ] as const)("%s runs as printed in the guide", async ([file, program, ...args], context) => {
   expectQuotes("guide/steps.md", file.endsWith(".py") ? "python" : "ts", file);

@@ -7,7 +7,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { moduleFiles } from "../../../../src/worker/typescript/module-files.js";
+import { moduleFiles } from "../../../../src/launcher/mesh/module-files.js";
 import { hostHarness, startHost } from "../../../support/worker/host-harness.js";
 
 const root = fileURLToPath(new URL("../../../..", import.meta.url));
@@ -78,6 +78,16 @@ test("JavaScript that does not parse is also rejected with its file and line", a
 
   await expect(startHost("", { userModule })).rejects.toThrow(`(${userModule}:2)`);
 });
+
+test.each(['import "./other.ts";', 'await import("./other.ts");'])(
+  "a syntax error that only V8 detects is located after %s",
+  async (source) => {
+    const other = "const a: number = 1;\nexport const a = 2;";
+    const userModule = await moduleOf({ "handlers.ts": source, "other.ts": other });
+
+    await expect(startHost("", { userModule })).rejects.toThrow("other.ts:2)");
+  },
+);
 
 test("a threaded type runs from a JavaScript module that imports TypeScript", async () => {
   const userModule = await moduleOf({
