@@ -4,7 +4,7 @@
 #   docker build -t taskmesh .
 #   docker run --rm taskmesh --help
 
-# Debian, because the kernel lock on the data directory requires glibc. For a reproducible build, pin a digest:
+# The last stage installs Redis with apt, so use a Debian image. For a reproducible build, pin a digest:
 # --build-arg NODE=26-bookworm-slim@sha256:…
 ARG NODE=26-bookworm-slim
 

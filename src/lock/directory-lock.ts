@@ -1,29 +1,14 @@
 // A kernel lock on a file, which one process holds at a time. The kernel releases it when that process exits, even
-// after kill -9. The file names its holder, but only for messages.
-import {
-  closeSync,
-  fstatSync,
-  ftruncateSync,
-  openSync,
-  readFileSync,
-  statSync,
-  writeSync,
-} from "node:fs";
-import { createRequire } from "node:module";
+// after kill -9. A second file names the holder, but only for messages.
+//
+// Node.js has no call that locks a file, but its SQLite does: a write transaction on an empty database holds a POSIX
+// lock. A process loses such a lock when it closes any descriptor of the file, so only SQLite may open a held file.
+import { accessSync, constants, readFileSync, statSync, writeFileSync } from "node:fs";
 import { hostname } from "node:os";
+import { DatabaseSync } from "node:sqlite";
 
 const CHECK_INTERVAL_MS = 500;
-
-/**
- * Uses open file description locks on Linux and flock on macOS. The package's own loader rejects Alpine, although the
- * binary needs nothing that musl lacks. The binary of version 1.6 crashes Node.js 20.
- */
-const NATIVE_LOCKS = `./prebuilds/${process.platform}-${process.arch}/fs-native-extensions.node`;
-
-interface NativeLocks {
-  /** Throws EAGAIN if the lock is held. A length of 0 covers the whole file. */
-  tryLock(fd: number, offset: number, length: number, isExclusive: boolean): void;
-}
+const SQLITE_BUSY = 5;
 
 /**
  * Takes the lock unless it is held.
@@ -34,39 +19,59 @@ export function lockDirectory(
   file: string,
   lostError: () => Error,
 ): DirectoryLock | { readonly holder: string } {
-  const entry = createRequire(import.meta.url).resolve("fs-native-extensions");
-  const native = createRequire(entry)(NATIVE_LOCKS) as NativeLocks;
-  const fd = openSync(file, "a+");
+  // SQLite would reject the text that earlier releases have left in the file.
+  if (statSync(file, { throwIfNoEntry: false })?.size !== 0) writeFileSync(file, "");
+  // SQLite would open a read-only file, and take no lock.
+  accessSync(file, constants.R_OK | constants.W_OK);
+  const inode = statSync(file).ino;
+  const database = beginTransaction(file);
+  if (database === undefined) return { holder: readHolder(file) || "another process" };
   try {
-    native.tryLock(fd, 0, 0, true);
-  } catch (error) {
-    closeSync(fd);
-    if ((error as NodeJS.ErrnoException).code !== "EAGAIN") throw error;
-    return { holder: readFileSync(file, "utf8") || "another process" };
-  }
-  try {
-    ftruncateSync(fd);
-    writeSync(fd, `process ${process.pid} on host ${hostname()}`);
+    writeFileSync(holderFileOf(file), `process ${process.pid} on host ${hostname()}`);
   } catch {
     // A full disk must not prevent the lock.
   }
-  return new DirectoryLock(file, fd, lostError);
+  return new DirectoryLock(file, inode, database, lostError);
+}
+
+/** Returns undefined if the file is locked. The transaction never commits, so it writes nothing to the disk. */
+function beginTransaction(file: string): DatabaseSync | undefined {
+  const database = new DatabaseSync(file);
+  try {
+    // With EXCLUSIVE, two contenders could both fail, because each reads the file first.
+    database.exec("PRAGMA journal_mode = MEMORY; BEGIN IMMEDIATE");
+    return database;
+  } catch (error) {
+    database.close();
+    if ((error as { readonly errcode?: number }).errcode === SQLITE_BUSY) return undefined;
+    throw error;
+  }
+}
+
+const holderFileOf = (file: string): string => `${file}.holder`;
+
+function readHolder(file: string): string {
+  try {
+    return readFileSync(holderFileOf(file), "utf8");
+  } catch {
+    return "";
+  }
 }
 
 /** Detects the removal of its file, after which another process could lock a new one. Obtain one from `lockDirectory`. */
 export class DirectoryLock {
   readonly #lost = new AbortController();
   readonly #file: string;
-  readonly #fd: number;
+  readonly #database: DatabaseSync;
   readonly #inode: number;
   readonly #lostError: () => Error;
   readonly #timer = setInterval(() => this.#detectRemoval(), CHECK_INTERVAL_MS).unref();
   #isReleased = false;
 
-  constructor(file: string, fd: number, lostError: () => Error) {
+  constructor(file: string, inode: number, database: DatabaseSync, lostError: () => Error) {
     this.#file = file;
-    this.#fd = fd;
-    this.#inode = fstatSync(fd).ino;
+    this.#inode = inode;
+    this.#database = database;
     this.#lostError = lostError;
   }
 
@@ -89,7 +94,7 @@ export class DirectoryLock {
     if (this.#isReleased) return;
     this.#isReleased = true;
     clearInterval(this.#timer);
-    closeSync(this.#fd);
+    this.#database.close();
   }
 
   #detectRemoval(): void {

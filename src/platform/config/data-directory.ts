@@ -2,7 +2,8 @@
 import { chmodSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 
-const OWN_ENTRY = /^(nodes|redis|sentinel|backups|long-retention|\.DS_Store|.*\.(kernel-)?lock)$/;
+const OWN_ENTRY =
+  /^(nodes|redis|sentinel|backups|long-retention|\.DS_Store|.*\.(kernel-)?lock(\.holder)?)$/;
 
 /** Does nothing if the directory has other files, as with `--data .`, because git would ignore those too. */
 export function ignoreInGit(dataDir: string): void {

@@ -77,6 +77,13 @@ describe("a data folder", () => {
     await storage.close();
   });
 
+  test("opens if its lock file contains text", async () => {
+    const dir = await usedFolder();
+    await writeFile(path.join(dir, "lock"), "process 7 on host b");
+
+    await expectToOpen(dir);
+  });
+
   test("detects a removed lock file even without a write", async () => {
     const dir = await newFolder();
     const storage = await openNew(dir);
@@ -104,6 +111,25 @@ describe("a process", () => {
 
     await kill(child);
     await expectToOpen(dir);
+  });
+
+  test("keeps its folder after it has tried to open it a second time", async () => {
+    const dir = await newFolder();
+    const storage = await openNew(dir);
+
+    await expect(openRaftStorage({ dir })).rejects.toBeInstanceOf(DataFolderLocked);
+
+    expect((await openInProcess(dir)).outcome).toContain(`in use by process ${process.pid} on`);
+    await storage.close();
+    expect((await openInProcess(dir)).outcome).toBe("open");
+  });
+
+  test("is the only one to open a folder, of several that start together", async () => {
+    const dir = await usedFolder();
+
+    const started = await Promise.all([1, 2, 3, 4].map(() => openInProcess(dir)));
+
+    expect(started.filter(({ outcome }) => outcome === "open")).toHaveLength(1);
   });
 
   test.skipIf(!canUnshare)(
