@@ -18,7 +18,6 @@ const ENTRIES = [
   "platform/lifeline/lifeline-thread",
   "raft/storage/index",
   "worker/typescript/register",
-  "worker/typescript/strip-types",
   "worker/host/host-process",
   "worker/host/host-thread",
   "worker/threads/thread",
@@ -27,8 +26,9 @@ const ENTRIES = [
 const EXTERNAL = [
   // Spans nest correctly only if taskmesh and the application share one instance of this module.
   /^@opentelemetry\/api/,
-  // These start threads from their own files, or contain native or WebAssembly code.
-  ...["@node-rs/crc32", "@swc/wasm-typescript", "fs-native-extensions", "pino", "pino-pretty"],
+  // These start threads from their own files.
+  "pino",
+  "pino-pretty",
   // Optional: only `taskmesh outbox` loads it.
   "pg",
 ];

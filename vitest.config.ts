@@ -76,7 +76,7 @@ export default defineConfig({
       ...(includesEndToEnd ? [] : ["test/e2e/**"]),
       ...TEST_FILES.filter((file) => !selected.has(file)),
     ],
-    experimental: { fsModuleCache: true },
+    fsModuleCache: true,
     setupFiles: ["test/support/setup.ts"],
     provide: { runId: randomUUID() },
     // The pool decides how many of them run a file. Each loads the modules again, which a short run does not repay.

@@ -3,7 +3,7 @@
 import { open, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { crc32c } from "@node-rs/crc32";
+import { crc32c } from "node:zlib";
 import {
   type Entry,
   logIndex,

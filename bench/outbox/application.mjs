@@ -49,7 +49,7 @@ async function startOutbox() {
  * @returns {Promise<Write>}
  */
 async function startPgBoss(folder) {
-  const PgBoss = createRequire(import.meta.url)(folder);
+  const { PgBoss } = createRequire(import.meta.url)(folder);
   const boss = new PgBoss(databaseUrl);
   await boss.start();
   await boss.createQueue("job");
@@ -70,8 +70,10 @@ async function startPgBoss(folder) {
   void Promise.all([work(), work()]);
   return (client, numbers) => {
     const db = { executeSql: client.query.bind(client) };
-    const jobs = numbers.map((n) => ({ name: "job", data: { n } }));
-    return jobs.length === 1 ? boss.send("job", jobs[0]?.data, { db }) : boss.insert(jobs, { db });
+    const jobs = numbers.map((n) => ({ data: { n } }));
+    return jobs.length === 1
+      ? boss.send("job", jobs[0]?.data, { db })
+      : boss.insert("job", jobs, { db });
   };
 }
 

@@ -3,8 +3,7 @@ import { existsSync } from "node:fs";
 import path from "node:path";
 import { build, CACHE_FOLDER } from "../headline/environments.js";
 
-/** Later major versions require Node.js 22. */
-const VERSION = "10.4.2";
+const VERSION = "12.45.0";
 export const PG_BOSS = `pg-boss ${VERSION}`;
 
 /**

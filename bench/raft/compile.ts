@@ -7,7 +7,7 @@ import ts from "typescript";
 
 const REPOSITORY_ROOT = path.resolve(import.meta.dirname, "../..");
 const OPTIONS: ts.CompilerOptions = {
-  target: ts.ScriptTarget.ES2023,
+  target: ts.ScriptTarget.ESNext,
   module: ts.ModuleKind.ESNext,
   verbatimModuleSyntax: true,
 };

@@ -43,22 +43,20 @@ const manifest = {
  */
 async function writeTypes(folder) {
   // A fresh clone has these only after setup.
-  const { rollup } = await import("rollup");
-  const { dts } = await import("rollup-plugin-dts");
-  const bundle = await rollup({
+  const { build } = await import("rolldown");
+  const { dts } = await import("rolldown-plugin-dts");
+  await build({
     input: Object.fromEntries(
       ENTRIES.map((entry) => [entry, join(BUILD_DIR, entry, "index.d.ts")]),
     ),
     external: (id) => !/^[./]/.test(id) && !id.startsWith("@bufbuild/protobuf"),
-    treeshake: { moduleSideEffects: false },
-    plugins: [dts({ respectExternal: true })],
+    plugins: [dts({ dtsOnly: true, tsconfig: false })],
+    output: {
+      dir: folder,
+      entryFileNames: "[name]/index.d.cts",
+      chunkFileNames: "chunks/types.d.cts",
+    },
   });
-  await bundle.write({
-    dir: folder,
-    entryFileNames: "[name]/index.d.cts",
-    chunkFileNames: "chunks/types.d.cts",
-  });
-  await bundle.close();
   writeFileSync(join(folder, "bullmq/register.d.cts"), "export {};\n");
   cpSync(join(BUILD_DIR, "bullmq/compat.d.ts"), join(folder, "bullmq/compat.d.cts"));
   for (const entry of ENTRIES) {

@@ -21,7 +21,8 @@ import { runTool } from "./run-tool.mjs";
 /** Folder of the package. */
 export const packageRoot = fileURLToPath(new URL("../..", import.meta.url));
 
-const MIN_NODE_VERSION = [20, 20];
+/** The first with `zlib.crc32c`. */
+const MIN_NODE_VERSION = [26, 14];
 
 const STALE_CHUNK_RETENTION_MS = 24 * 60 * 60 * 1_000;
 
@@ -98,6 +99,8 @@ function stampedStep(stamp, inputHash, work) {
 }
 
 function checkNodeVersion() {
+  // These report the version of Node.js that they imitate.
+  if ("bun" in process.versions || "deno" in process.versions) return;
   const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
   const [minMajor = 0, minMinor = 0] = MIN_NODE_VERSION;
   if (major > minMajor || (major === minMajor && minor >= minMinor)) return;

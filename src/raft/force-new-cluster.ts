@@ -1,7 +1,7 @@
 // Creates a single-server cluster from one server's disk after the others are permanently lost. This is outside
 // the Raft protocol. The caller must ensure that the old cluster stays down, and entries committed without this
 // server are lost.
-import { crc32c } from "@node-rs/crc32";
+import { crc32c } from "node:zlib";
 import {
   emptyMembership,
   encodeMembership,

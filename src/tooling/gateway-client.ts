@@ -250,7 +250,7 @@ export async function* eventsOf(
       signal: controller.signal,
     });
     if (!response.ok || response.body === null) throw await gatewayProblem(response);
-    const resetTimerOnData = new TransformStream<Uint8Array, Uint8Array>({
+    const resetTimerOnData = new TransformStream<Uint8Array<ArrayBuffer>, NodeJS.BufferSource>({
       transform(chunk, out) {
         timer.refresh();
         out.enqueue(chunk);

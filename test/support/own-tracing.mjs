@@ -2,15 +2,18 @@
 // variable, because that would also turn on the tracing of a node that loads it.
 import { OTLPTraceExporter } from "@opentelemetry/exporter-trace-otlp-http";
 import { resourceFromAttributes } from "@opentelemetry/resources";
-import { BatchSpanProcessor, NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
+import { BatchSpanProcessor } from "@opentelemetry/sdk-trace";
+import { registerTracing } from "./register-tracing.mjs";
 
 const url = `${process.env["APPLICATION_OTLP_ENDPOINT"] ?? ""}/v1/traces`;
 
-export const provider = new NodeTracerProvider({
+export const provider = registerTracing({
   resource: resourceFromAttributes({ "service.instance.id": "application" }),
   // So that only a flush exports the spans.
   spanProcessors: [
-    new BatchSpanProcessor(new OTLPTraceExporter({ url }), { scheduledDelayMillis: 600_000 }),
+    new BatchSpanProcessor({
+      exporter: new OTLPTraceExporter({ url }),
+      scheduledDelayMillis: 600_000,
+    }),
   ],
 });
-provider.register();

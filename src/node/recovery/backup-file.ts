@@ -13,6 +13,8 @@ const MANIFEST_FILE = "manifest.json";
 const IDENTITY_FILE = "identity";
 /** Renamed so that no node can start from a manually unpacked backup. */
 const PACKED_IDENTITY_FILE = "identity.backup";
+/** gzip compresses by up to 1,032 to 1, so tar's default limit of 1,000 would reject a backup of repetitive data. */
+const READ_OPTIONS = { strict: true, maxDecompressionRatio: 1_100 };
 
 const manifestSchema = z.object({
   format: z.int(),
@@ -56,17 +58,15 @@ export async function packBackup(
 
 /** @throws RecoveryRefused if the file is not a backup, or has a later format */
 export async function readManifest(file: string): Promise<BackupManifest> {
-  const manifests: Promise<string>[] = [];
+  let text = "";
   try {
     await tar.list({
       file,
-      strict: true,
-      onReadEntry: (entry) => {
-        if (entry.path === MANIFEST_FILE) manifests.push(entry.concat().then(String));
-        else entry.resume();
+      ...READ_OPTIONS,
+      onEntry: async (entry) => {
+        if (entry.path === MANIFEST_FILE) text = await entry.text();
       },
     });
-    const [text = ""] = await Promise.all(manifests);
     return parseManifest(file, text);
   } catch (cause) {
     if (cause instanceof RecoveryRefused) throw cause;
@@ -81,7 +81,7 @@ export async function unpackBackup(file: string, folder: string): Promise<void> 
     await tar.extract({
       file,
       cwd: folder,
-      strict: true,
+      ...READ_OPTIONS,
       // Extract only regular files at the top level. A backup contains nothing else.
       filter: (name, entry) =>
         name !== MANIFEST_FILE &&

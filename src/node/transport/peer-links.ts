@@ -254,7 +254,7 @@ class PeerLink {
       this.#connectedAtMs = performance.now();
     });
     stream.on("data", () => undefined);
-    stream.on("error", (error) => {
+    stream.on("error", (error: Error) => {
       if (!isCurrent()) return;
       this.#onBroken(error.message.includes(CONNECTION_REFUSED));
       const successor = successorOf(error);

@@ -1,12 +1,7 @@
 // Converts between OpenTelemetry contexts and the trace headers of a task. It is separate from
 // trace-context.ts, which does not load the OpenTelemetry API.
-import {
-  type Context,
-  createTraceState,
-  ROOT_CONTEXT,
-  type SpanContext,
-  trace,
-} from "@opentelemetry/api";
+import { type Context, ROOT_CONTEXT, type SpanContext, trace } from "@opentelemetry/api";
+import { TraceState } from "@opentelemetry/core";
 import { limitTracestate } from "../../contract/input/tracestate.js";
 import { formatTraceparent, parseTraceparent, type TraceCarrier } from "./trace-context.js";
 
@@ -17,12 +12,12 @@ export function contextOf(
 ): Context {
   const parent = parseTraceparent(traceparent);
   if (parent === undefined) return ROOT_CONTEXT;
-  // createTraceState would discard an overlong value entirely.
+  // TraceState would discard an overlong value entirely.
   const state = limitTracestate(tracestate);
   return trace.setSpanContext(ROOT_CONTEXT, {
     ...parent,
     isRemote: origin === "remote",
-    ...(state !== undefined && { traceState: createTraceState(state) }),
+    ...(state !== undefined && { traceState: new TraceState(state) }),
   });
 }
 

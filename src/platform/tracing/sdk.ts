@@ -3,27 +3,35 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { realpath } from "node:fs/promises";
 import { createRequire, Module } from "node:module";
-import { diag, DiagLogLevel, type TracerProvider } from "@opentelemetry/api";
+import { context, diag, DiagLogLevel, propagation, trace } from "@opentelemetry/api";
+import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
+import {
+  CompositePropagator,
+  W3CBaggagePropagator,
+  W3CTraceContextPropagator,
+} from "@opentelemetry/core";
 import {
   defaultResource,
   detectResources,
-  envDetector,
   type Resource,
+  resourceAttributesEnvDetector,
   resourceFromAttributes,
+  serviceNameEnvDetector,
 } from "@opentelemetry/resources";
 import {
   AlwaysOffSampler,
   BatchSpanProcessor,
   type IdGenerator,
-  NodeTracerProvider,
   ParentBasedSampler,
   RandomIdGenerator,
   type ReadableSpan,
   type SpanExporter,
-  type TracerConfig,
-} from "@opentelemetry/sdk-trace-node";
+  TracerProvider,
+  type TracerProviderOptions,
+} from "@opentelemetry/sdk-trace";
 import type { Logger } from "../telemetry/logger.js";
 import { hasTracerProvider, registerForEveryCopy } from "./application-tracing.js";
+import { configuredBatching, configuredSampler, configuredSpanLimits } from "./sdk-settings.js";
 import type { Tracing, TracingSubject } from "./tracing.js";
 
 /** An unresponsive collector must not delay process exit. */
@@ -54,7 +62,7 @@ export async function openSdk(
       return spanId;
     },
   };
-  const provider = await createProvider(subject, { idGenerator });
+  const provider = await createProvider(subject, { idGenerator, sampler: configuredSampler() });
   return {
     tracer: provider.getTracer(SCOPE),
     setNextSpanId: (spanId) => (nextSpanId = spanId),
@@ -72,13 +80,21 @@ export async function registerSdk(
   const provider = await createProvider(subject, { sampler });
   if (hasTracerProvider()) {
     // This adds only what is missing, such as a context manager.
-    provider.register();
+    registerGlobally(provider);
     return;
   }
   // A tracer that was created while the module loaded waits for the provider of its own copy of the API.
   for (const copy of await apiCopiesOf(userModule))
     copy.trace.getTracerProvider().setDelegate(provider);
-  registerForEveryCopy(() => provider.register());
+  registerForEveryCopy(() => registerGlobally(provider));
+}
+
+/** The API keeps whichever of these is already registered. */
+function registerGlobally(provider: TracerProvider): void {
+  trace.setGlobalTracerProvider(provider);
+  context.setGlobalContextManager(new AsyncLocalStorageContextManager());
+  const propagators = [new W3CTraceContextPropagator(), new W3CBaggagePropagator()];
+  propagation.setGlobalPropagator(new CompositePropagator({ propagators }));
 }
 
 /** What that module gets from `require` and from `import`. Since version 1.10, these are separate copies. */
@@ -98,12 +114,19 @@ async function apiCopiesOf(userModule: string | undefined): Promise<Api[]> {
 
 async function createProvider(
   subject: TracingSubject,
-  config: TracerConfig,
-): Promise<NodeTracerProvider> {
+  options: TracerProviderOptions,
+): Promise<TracerProvider> {
   const { OTLPTraceExporter } = await importExporter(process.env);
-  const processor = new DetachedProcessor(new OTLPTraceExporter());
-  const resource = resourceOf(subject);
-  return new NodeTracerProvider({ ...config, resource, spanProcessors: [processor] });
+  const processor = new DetachedProcessor({
+    exporter: new OTLPTraceExporter(),
+    ...configuredBatching(),
+  });
+  return new TracerProvider({
+    ...options,
+    resource: resourceOf(subject),
+    spanLimits: configuredSpanLimits(),
+    spanProcessors: [processor],
+  });
 }
 
 /** The exporter reads its endpoint, headers, certificates and limits from the environment. */
@@ -130,7 +153,7 @@ function resourceOf({ mesh, instance }: TracingSubject): Resource {
   });
   return defaultResource()
     .merge(serviceResource)
-    .merge(detectResources({ detectors: [envDetector] }));
+    .merge(detectResources({ detectors: [resourceAttributesEnvDetector, serviceNameEnvDetector] }));
 }
 
 /**
@@ -169,7 +192,7 @@ function forwardDiagnostics(logger: Pick<Logger, "warn">): void {
   diag.setLogger(diagLogger, { logLevel: DiagLogLevel.WARN, suppressOverrideMessage: true });
 }
 
-async function closeWithin(provider: NodeTracerProvider, timeoutMs: number): Promise<void> {
+async function closeWithin(provider: TracerProvider, timeoutMs: number): Promise<void> {
   let timer: NodeJS.Timeout | undefined;
   const timeout = new Promise<void>((resolve) => (timer = setTimeout(resolve, timeoutMs)));
   // Export failures have already been logged.

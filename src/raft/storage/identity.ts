@@ -1,7 +1,7 @@
 // Reads and writes the identity file, which records the directory's server and the cluster's bootstrap
 // configuration. The file is one line of JSON and one line with its checksum.
 import path from "node:path";
-import { crc32c } from "@node-rs/crc32";
+import { crc32c } from "node:zlib";
 import {
   decodeMembership,
   encodeMembership,

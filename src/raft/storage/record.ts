@@ -10,7 +10,7 @@
 //
 // An entry's body is its index (u64), term (u64) and data. A hard state's body is the term (u64), the commit
 // index (u64), whether there is a vote (u8) and the vote (UTF-8).
-import { crc32c } from "@node-rs/crc32";
+import { crc32c } from "node:zlib";
 import type { Entry, EntryKind, HardState } from "../core/index.js";
 import { logIndex, nodeId, term } from "../core/index.js";
 

@@ -1,6 +1,6 @@
 // Log segment files: their names, their headers and the scan of their records.
 import path from "node:path";
-import { crc32c } from "@node-rs/crc32";
+import { crc32c } from "node:zlib";
 import type { OpenFile } from "./file-system.js";
 import { putUint64, readRecord, readUint64, type RecordHeader } from "./record.js";
 

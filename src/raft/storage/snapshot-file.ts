@@ -2,7 +2,7 @@
 // its CRC-32C and a magic number. The content comes first so that chunk offsets equal file offsets, and so that
 // its size and checksum need not be known in advance.
 import path from "node:path";
-import { crc32c } from "@node-rs/crc32";
+import { crc32c } from "node:zlib";
 import {
   decodeMembership,
   encodeMembership,

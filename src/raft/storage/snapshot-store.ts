@@ -1,7 +1,7 @@
 // Manages the current snapshot, an incoming one and a local one in progress. A new snapshot is written to a
 // temporary file, synced and renamed before it replaces the current one.
 import path from "node:path";
-import { crc32c } from "@node-rs/crc32";
+import { crc32c } from "node:zlib";
 import { invariant } from "../core/errors.js";
 import type { SnapshotMeta, Write } from "../core/index.js";
 import { type FileSystem, type OpenFile, removeIfPresent } from "./file-system.js";

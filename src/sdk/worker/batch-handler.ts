@@ -1,5 +1,4 @@
 // The API of batch handlers, and the rules for one call of such a handler.
-import { types } from "node:util";
 import { rejectUnknownOptions } from "../../contract/input/nearest.js";
 import { BATCH_LIMITS, FALLBACK_TYPE } from "../../contract/worker-protocol.js";
 import type { BatchType } from "../../gen/mesh/v1/batch.js";
@@ -125,7 +124,7 @@ export async function callBatch(
 
 /** Whether an outcome fails its task. */
 export function isError(outcome: unknown): outcome is Error {
-  return outcome instanceof Error || types.isNativeError(outcome);
+  return outcome instanceof Error || Error.isError(outcome);
 }
 
 /** A signal is costly, so it is created when the handler reads it. */

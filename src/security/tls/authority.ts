@@ -130,7 +130,7 @@ function newKeys(): Promise<webcrypto.CryptoKeyPair> {
 
 function pemOf(certificate: X509Certificate, privateKey: webcrypto.CryptoKey): IssuedCertificate {
   const key = KeyObject.from(privateKey).export({ format: "pem", type: "pkcs8" });
-  return { certificate: `${certificate.toString("pem")}\n`, key: String(key) };
+  return { certificate: `${certificate.toString("pem")}\n`, key };
 }
 
 function importPrivateKey(pem: string): Promise<webcrypto.CryptoKey> {

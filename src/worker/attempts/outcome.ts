@@ -1,6 +1,5 @@
 // Converts what a handler returned or threw into a size-limited outcome for the leader. It never throws,
 // whatever the handler does.
-import { types } from "node:util";
 import { MAX_JSON_DEPTH } from "../../contract/input/json-scan.js";
 import { jsonFaultOf, stringifyField } from "../../contract/input/json-text.js";
 import { SUBMISSION_LIMITS } from "../../contract/input/request-limits.js";
@@ -258,7 +257,7 @@ function nameAndMessageOf(
 
 /** The value may be a proxy whose traps throw. */
 function isError(thrown: object): boolean {
-  return tryRead(() => thrown instanceof Error || types.isNativeError(thrown)) === true;
+  return tryRead(() => thrown instanceof Error || Error.isError(thrown)) === true;
 }
 
 /** The error's stack, followed by those of its causes. */

@@ -77,7 +77,7 @@ function interceptExit(host: HandlerHost, exit: Exit): void {
   };
   process.on("uncaughtException", onUncaught);
   const removeAllListeners = process.removeAllListeners.bind(process);
-  process.removeAllListeners = (...events) => {
+  process.removeAllListeners = (...events: [event?: string | symbol]) => {
     removeAllListeners(...events);
     if (!process.listeners("uncaughtException").includes(onUncaught)) {
       process.on("uncaughtException", onUncaught);

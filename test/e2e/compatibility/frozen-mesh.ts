@@ -5,7 +5,7 @@ import { gzipSync } from "node:zlib";
 import { decode } from "@msgpack/msgpack";
 import { extract, list } from "tar";
 import { onTestFinished } from "vitest";
-import { buildCli, packageRoot, plainEnvironment } from "../../support/built-cli.js";
+import { buildCli, packageRoot } from "../../support/built-cli.js";
 import { frozenFile } from "./frozen-files.js";
 import { MixedMesh } from "./mixed-mesh.js";
 import { shiftClock } from "./shifted-clock.mjs";
@@ -83,15 +83,15 @@ export function resumeClock(mesh: MixedMesh, frozenAtMs: number): void {
   const offsetMs = frozenAtMs + DOWNTIME_MS - Date.now();
   onTestFinished(shiftClock(offsetMs));
   mesh.env["CLOCK_OFFSET_MS"] = String(offsetMs);
-  mesh.env["NODE_OPTIONS"] = `${plainEnvironment()["NODE_OPTIONS"]} --import ${CLOCK_PRELOAD}`;
+  mesh.env["NODE_OPTIONS"] = `--import ${CLOCK_PRELOAD}`;
 }
 
 async function readContents(file: string): Promise<Contents> {
-  const chunks: Buffer[] = [];
-  await list({ file, onReadEntry: (entry) => entry.on("data", (chunk) => chunks.push(chunk)) }, [
+  let text = "";
+  await list({ file, onEntry: async (entry) => void (text = await entry.text()) }, [
     FILES.contents,
   ]);
-  return JSON.parse(Buffer.concat(chunks).toString()) as Contents;
+  return JSON.parse(text) as Contents;
 }
 
 async function restoreBackup(mesh: MixedMesh): Promise<void> {

@@ -20,7 +20,7 @@ const handlers = { greet: ({ data }) => "Hello, " + data };
 await createWorker({ nodes: process.env.TASKMESH_NODES.split(","), handlers }).start();
 console.log("started");
 `;
-// TypeScript handlers and threaded handlers both need dependencies that are not bundled.
+// TypeScript handlers and threaded handlers both load in other ways than the bundled code.
 const HANDLERS = `
 export default { greet: { thread: true, handler: (task: { data: string }) => "Hello, " + task.data } };
 `;
@@ -179,10 +179,14 @@ describe("an unprivileged user behind a proxy", { timeout: TIMEOUT_MS }, () => {
 
   test("installs with pnpm", async () => {
     const project = await Project.create("with-pnpm");
-    cpSync(path.join(packageRoot, "node_modules/pnpm"), user.createDirectory("pnpm"), {
+    cpSync(path.join(import.meta.dirname, "tools"), user.createDirectory("tools"), {
       recursive: true,
     });
-    await project.run(`echo {} > package.json && node ~/pnpm/bin/pnpm.cjs add ${tarball}`);
+    addTarballUrls(path.join(user.home, "tools"));
+    await project.run("cd ~/tools && npm ci --ignore-scripts");
+    await project.run(
+      `echo {} > package.json && ~/tools/node_modules/.bin/pnpm add --registry "$npm_config_registry" ${tarball}`,
+    );
 
     await expectWorkingMesh(project);
   });

@@ -1,5 +1,5 @@
 // Tests that the `status --watch` display fits, for any mesh and terminal size.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { visibleLength } from "../../../src/cli/terminal/output.js";
 import { renderView, type ViewState } from "../../../src/cli/watch/render.js";
@@ -26,10 +26,10 @@ function stateOf(nodes: number, queues: number, overrides: Partial<ViewState> = 
   };
 }
 
-test("never exceeds the terminal's height, or its width if it has at least 80 columns", () => {
+test("never exceeds the terminal's height, or its width if it has at least 80 columns", async () => {
   const sizes = fc.tuple(fc.integer({ min: 80, max: 240 }), fc.integer({ min: 16, max: 80 }));
   const meshes = fc.tuple(fc.integer({ min: 1, max: 50 }), fc.integer({ min: 0, max: 60 }));
-  fc.assert(
+  await fc.assert(
     fc.property(sizes, meshes, fc.boolean(), ([columns, rows], [nodes, queues], isStale) => {
       const outage = isStale ? { sinceMs: 0, reason: "no gateway answers" } : undefined;
 

@@ -4,7 +4,7 @@ import { spawnSync } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ulid } from "ulid";
 import { expect, it } from "vitest";
 import { count, table, text, time } from "../../../src/contract/resources/fields.js";
@@ -120,9 +120,9 @@ it("a brief response never copies an option from another task", () => {
   expect(restored).toContain("metadata");
 });
 
-it("formats times as Date does", () => {
+it("formats times as Date does", async () => {
   const times = fc.integer({ min: -8e15, max: 8e15 });
-  fc.assert(
+  await fc.assert(
     fc.property(times, fc.nat(120_000), (ms, laterMs) => {
       for (const at of [ms, ms + laterMs]) expect(time.json(at)).toBe(JSON.stringify(new Date(at)));
     }),

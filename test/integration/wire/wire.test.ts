@@ -1,5 +1,5 @@
 import { BinaryWriter } from "@bufbuild/protobuf/wire";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { TaskDefinition } from "../../../src/gen/mesh/v1/task.js";
 import { frameOf } from "../../../src/wire/frame.js";
@@ -54,8 +54,8 @@ const { message } = fc.letrec<{ field: Write; message: Write }>((tie) => ({
 }));
 
 describe("WireWriter", () => {
-  it("writes the same bytes as the library, also while other writers are open", () => {
-    fc.assert(
+  it("writes the same bytes as the library, also while other writers are open", async () => {
+    await fc.assert(
       fc.property(message, message, (first, second) => {
         const encode = (outer: Writer, inner: Writer): Uint8Array => {
           first(outer);
@@ -91,8 +91,8 @@ describe("frameOf", () => {
     expect(frame.byteOffset).toBe(encoded.byteOffset - 5);
   });
 
-  it("copies any other message, and leaves the bytes before it unchanged", () => {
-    fc.assert(
+  it("copies any other message, and leaves the bytes before it unchanged", async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ max: 3 }), fc.nat(8), (bytes, start) => {
         const [memory, before] = [Buffer.from(bytes.buffer), [...bytes]];
         const other = memory.subarray(start);
@@ -105,8 +105,8 @@ describe("frameOf", () => {
 });
 
 describe("WireReader", () => {
-  it("reads every safe integer", () => {
-    fc.assert(
+  it("reads every safe integer", async () => {
+    await fc.assert(
       fc.property(integers, (runAtMs) => {
         const bytes = TaskDefinition.encode({ ...EMPTY, runAtMs }).finish();
         expect(TaskDefinition.decode(bytes).runAtMs).toBe(runAtMs);

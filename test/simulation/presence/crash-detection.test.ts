@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { type SimulatedNode, SimulatedPresence } from "./simulated-presence.js";
 
@@ -58,7 +58,7 @@ test.for([
     const delays = fc.array(fc.nat(100), { minLength: 1, maxLength: 4 });
     let runsWithVerdict = 0;
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         delays,
         fc.subarray([0, 1, 2, 3]),
         fc.array(step, { minLength: 4, maxLength: 14 }),

@@ -46,7 +46,7 @@ export async function compile(edit = (_file, source) => source) {
     build: {
       ssr: "test/simulation/queue/main.ts",
       outDir: folder,
-      target: "node20",
+      target: "node26",
       rolldownOptions: {
         output: { entryFileNames: "main.mjs" },
         treeshake: { moduleSideEffects: false },

@@ -49,7 +49,7 @@ const stripTypes = (fileName, source, isOpen) =>
     fileName,
     transformers: { before: isOpen ? [exposePrivateNames] : [] },
     compilerOptions: {
-      target: ts.ScriptTarget.ES2023,
+      target: ts.ScriptTarget.ESNext,
       module: ts.ModuleKind.ESNext,
       verbatimModuleSyntax: true,
       inlineSourceMap: true,

@@ -3,7 +3,7 @@
 import { copyFileSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { add, remove } from "../../../src/cli/commands/security/token-actions.js";
 import { initCommand } from "../../../src/cli/init/command.js";
@@ -276,7 +276,7 @@ const EXAMPLES: Step[][] = [
 ];
 
 test("the nodes accept exactly the tokens that the operator has added and not removed", async () => {
-  const property = fc.asyncProperty(
+  const property = fc.property(
     fc.array(step, { minLength: 4, maxLength: 16, size: "max" }),
     async (steps) => {
       const run = new Run();

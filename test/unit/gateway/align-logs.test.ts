@@ -1,5 +1,5 @@
 // Log positions sampled at different times are shown as a state that Raft allows.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { alignLogs, type LogSample } from "../../../src/gateway/overview/align-logs.js";
 
@@ -29,7 +29,7 @@ function align(
 
 const commits = (nodes: readonly LogSample[]): number[] => nodes.map(({ log }) => log.commit);
 
-test("samples of any age satisfy Raft's invariants and hide no lag", () => {
+test("samples of any age satisfy Raft's invariants and hide no lag", async () => {
   const node = fc.record({
     applied: fc.nat(60),
     unapplied: fc.nat(9),
@@ -80,7 +80,7 @@ test("samples of any age satisfy Raft's invariants and hide no lag", () => {
       }
     },
   );
-  fc.assert(property, { seed: 1, numRuns: 2_000 });
+  await fc.assert(property, { seed: 1, numRuns: 2_000 });
 });
 
 test("the commit index is held back only as far as the majority's disks", () => {

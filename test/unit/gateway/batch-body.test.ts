@@ -1,5 +1,5 @@
 // Parsing a batch item by item must agree with parsing it whole.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { batchItems } from "../../../src/gateway/http/batch-body.js";
 
@@ -9,9 +9,9 @@ function valuesOf(text: string): unknown[] {
   );
 }
 
-test("an array yields each item's fields, with its data as the text that JSON.stringify writes", () => {
+test("an array yields each item's fields, with its data as the text that JSON.stringify writes", async () => {
   const task = fc.record({ data: fc.jsonValue(), other: fc.jsonValue({ maxDepth: 2 }) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(task), fc.nat(2), (tasks, indent) => {
       const text = JSON.stringify(tasks, null, indent);
       const expected = tasks.map(({ data, other }) => ({

@@ -1,5 +1,5 @@
 // Tests a batch against a fake mesh that fails individual items, which a real mesh does too rarely to test.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { SubmitTaskResponse } from "../../../src/gen/mesh/v1/task_service.js";
 import { MeshRejection, unavailable } from "../../../src/rpc/calls/mesh-rejection.js";
@@ -57,7 +57,7 @@ test.for(["keyLine", "debounceLine"] as const)(
       fc.array(fc.constantFrom(...failures), { maxLength: 30 }),
     ] as const;
     await fc.assert(
-      fc.asyncProperty(...keysAndFailures, async (keys, script) => {
+      fc.property(...keysAndFailures, async (keys, script) => {
         const remaining = [...script];
         const { mesh, calls } = meshWith(() => remaining.shift());
         for (let rows = rowsOf(keys, column); rows.length > 0;) {

@@ -2,11 +2,10 @@
 import { context, propagation, trace } from "@opentelemetry/api";
 import {
   AlwaysOffSampler,
-  NodeTracerProvider,
   ParentBasedSampler,
   type SpanProcessor,
   TraceIdRatioBasedSampler,
-} from "@opentelemetry/sdk-trace-node";
+} from "@opentelemetry/sdk-trace";
 import { afterEach, expect, test, vi } from "vitest";
 import {
   activeTrace,
@@ -16,6 +15,7 @@ import {
 import { traceAttempt } from "../../../src/worker/attempts/application-spans.js";
 import type { TaskAssignment } from "../../../src/worker/attempts/executor/attempt.js";
 import { StopOrder } from "../../../src/worker/attempts/stop-order.js";
+import { registerTracing } from "../../support/register-tracing.mjs";
 
 const REGISTRY = Symbol.for("opentelemetry.js.api.1");
 const TRACE_ID = "0af7651916cd43dd8448eb211c80319c";
@@ -28,7 +28,7 @@ afterEach(() => {
 
 function register(overrides: Partial<SpanProcessor> = {}): void {
   const processor = { onStart: vi.fn(), onEnd: vi.fn(), forceFlush: vi.fn(), shutdown: vi.fn() };
-  new NodeTracerProvider({ spanProcessors: [{ ...processor, ...overrides }] }).register();
+  registerTracing({ spanProcessors: [{ ...processor, ...overrides }] });
 }
 
 /** Runs an attempt that returns its active traceparent. */
@@ -45,7 +45,10 @@ test("without OpenTelemetry, an attempt has no span", async () => {
 test("an older copy of the API can register the provider", async () => {
   const onEnd = vi.fn();
   register({ onEnd });
-  Object.assign(Reflect.get(globalThis, REGISTRY) as object, { version: "1.4.1" });
+  Reflect.set(globalThis, REGISTRY, {
+    ...(Reflect.get(globalThis, REGISTRY) as object),
+    version: "1.4.1",
+  });
 
   expect(await runAttempt()).toMatchObject({ json: expect.stringContaining(TRACE_ID) as string });
   expect(onEnd.mock.calls).toMatchObject([[{ name: "process mail" }]]);
@@ -56,7 +59,7 @@ test.each([
   [new ParentBasedSampler({ root: new AlwaysOffSampler() }), true],
   [new AlwaysOffSampler(), false],
 ])("a provider with %s records spans, and decides about sampling: %s", (sampler, records) => {
-  new NodeTracerProvider({ sampler }).register();
+  registerTracing({ sampler });
   const unsampled = { traceId: TRACE_ID, spanId: "b7ad6b7169203331", traceFlags: 0 };
 
   const { traceparent } = context.with(
@@ -69,7 +72,7 @@ test.each([
 });
 
 test("with a provider that records nothing, an attempt stays in its task's sampled trace", async () => {
-  new NodeTracerProvider({ sampler: new AlwaysOffSampler() }).register();
+  registerTracing({ sampler: new AlwaysOffSampler() });
 
   expect(await runAttempt()).toEqual({ kind: "result", json: ASSIGNMENT.traceparent });
 });

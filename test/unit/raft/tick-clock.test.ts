@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { TickClock } from "../../../src/raft/timeout-slack.js";
 
@@ -18,8 +18,8 @@ test("a slightly early timer still yields a tick", () => {
   expect(clock.takeElapsedTicks(100)).toBe(1);
 });
 
-test("never falls behind by a tick, however the timer fires", () => {
-  fc.assert(
+test("never falls behind by a tick, however the timer fires", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.integer({ min: 1, max: 500 }), { minLength: 1 }), (waits) => {
       const clock = new TickClock(TICK_MS, 0);
       let nowMs = 0;

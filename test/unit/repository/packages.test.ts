@@ -85,8 +85,7 @@ describe("packages", () => {
       (name) => !new RegExp(`(from|import\\(|import|require\\() ?"${name}(/[^"]*)?"`).test(text),
     );
 
-    // The first is loaded by path. The second is pinned for Fastify: later versions need Node.js 22 for cookie 2.
-    expect(unused).toEqual(["fs-native-extensions", "light-my-request"]);
+    expect(unused).toEqual([]);
   });
 
   test("every one has an integrity hash", () => {

@@ -1,5 +1,4 @@
 // Stores a step's error as JSON, and makes a copy of it for a replay.
-import { types } from "node:util";
 import { propertyOf, taskErrorOf } from "../outcome.js";
 import { classesNamed, classNamesOf } from "./error-classes.js";
 import { CODE_KEYS, ErrorDataCopier, MAX_PROPERTIES, restoreData } from "./error-data.js";
@@ -32,7 +31,7 @@ type StoredError =
 export function sourcesOf(thrown: unknown): ReadonlySet<unknown> {
   const sources = new Set([thrown]);
   for (const source of sources) {
-    if (!types.isNativeError(source)) continue;
+    if (!Error.isError(source)) continue;
     const [cause, members] = [propertyOf(source, "cause"), propertyOf(source, "errors")];
     if (cause !== undefined) sources.add(cause);
     if (Array.isArray(members)) for (const member of members) sources.add(member);

@@ -1,6 +1,6 @@
 // Fuzzes snapshot files, sometimes with valid checksums. Each must be rejected as corrupt or match what was
 // written. No size field may cause a read larger than one buffer.
-import { crc32c } from "@node-rs/crc32";
+import { crc32c } from "node:zlib";
 import {
   encodeMembership,
   emptyMembership,

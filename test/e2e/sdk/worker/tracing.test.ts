@@ -1,12 +1,13 @@
 // Tests the spans of an application's own OpenTelemetry, on a mesh without tracing and on one with it.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { randomBytes } from "node:crypto";
-import { cpSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import { context, createTraceState, ROOT_CONTEXT, trace } from "@opentelemetry/api";
-import type { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
+import { context, ROOT_CONTEXT, trace } from "@opentelemetry/api";
+import { TraceState } from "@opentelemetry/core";
+import type { TracerProvider } from "@opentelemetry/sdk-trace";
 import pg from "pg";
 import { type Client, connect } from "taskmesh/client";
 import { createOutbox, OUTBOX_SQL, startRelay } from "taskmesh/outbox";
@@ -25,7 +26,7 @@ const query = (name = "query"): void => tracer.startSpan(name).end();
 const newTraceId = (): string => randomBytes(16).toString("hex");
 
 let receiver: OtlpReceiver;
-let provider: NodeTracerProvider;
+let provider: TracerProvider;
 
 beforeAll(async () => {
   receiver = await OtlpReceiver.start();
@@ -42,7 +43,7 @@ afterAll(async () => {
 /** Runs `code` in the span `request` of a new trace, and returns the trace's ID. */
 async function inRequest(code: () => Promise<unknown>, traceFlags = 1): Promise<string> {
   const traceId = newTraceId();
-  const traceState = createTraceState("shop=7");
+  const traceState = new TraceState("shop=7");
   const caller = { traceId, spanId: SUBMITTER_SPAN_ID, traceFlags, traceState, isRemote: true };
   const parent = trace.setSpanContext(ROOT_CONTEXT, caller);
   await tracer.startActiveSpan("request", {}, parent, (span) => code().finally(() => span.end()));
@@ -305,7 +306,8 @@ test("a node's handlers can start spans with their own, newer copy of the API", 
   onTestFinished(() => rmSync(folder, { recursive: true }));
   const api = "node_modules/@opentelemetry/api";
   cpSync(path.join(packageRoot, api), path.join(folder, api), { recursive: true });
-  writeFileSync(path.join(folder, api, "build/src/version.js"), 'exports.VERSION = "1.50.0";');
+  for (const file of globSync(path.join(folder, api, "dist/**/*.{cjs,mjs}")))
+    writeFileSync(file, readFileSync(file, "utf8").replaceAll(/"1\.\d+\.\d+"/g, '"1.50.0"'));
   const handlers = path.join(folder, "handlers.mjs");
   cpSync(path.join(packageRoot, "test/support/traced-handlers.mjs"), handlers);
   const config = { worker: { handlers } };

@@ -21,7 +21,7 @@ afterEach(() => {
 /** Makes one call to a raw HTTP/2 server whose response `respond` writes. */
 async function callRawServer(respond: (stream: ServerHttp2Stream) => void) {
   const node = createServer();
-  node.on("stream", (stream) => {
+  node.on("stream", (stream: ServerHttp2Stream) => {
     stream.on("error", () => undefined).resume();
     stream.respond(HEADERS, { waitForTrailers: true });
     respond(stream);

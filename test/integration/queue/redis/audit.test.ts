@@ -1,5 +1,5 @@
 // Tests that the Redis audit reports nothing for valid state and detects tampering.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
 import {
@@ -71,7 +71,7 @@ describe("the audit", () => {
 
   it("finds no problem after any log, and lists the running tasks", async () => {
     await fc.assert(
-      fc.asyncProperty(randomLog, async (entries) => {
+      fc.property(randomLog, async (entries) => {
         await redis.flushall();
         const fresh = new AppliedLog(redis, "test");
         await fresh.applier.apply(entries);
@@ -91,7 +91,7 @@ describe("the audit", () => {
 
   it("finds no wrong count while entries are being applied", async () => {
     await fc.assert(
-      fc.asyncProperty(randomLog, fc.nat(), async (entries, at) => {
+      fc.property(randomLog, fc.nat(), async (entries, at) => {
         await redis.flushall();
         const fresh = new AppliedLog(redis, "test");
         const start = at % entries.length;

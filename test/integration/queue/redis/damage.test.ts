@@ -1,5 +1,5 @@
 // Damages each key that the log determines, and checks that the damage is found, reaches no snapshot and is repaired.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Redis } from "ioredis";
 import { expect, test } from "vitest";
 import { type DumpPiece, RedisDump } from "../../../../src/queue/redis/dump.js";
@@ -167,7 +167,7 @@ test("finds the loss of everything but the applied position", async () => {
 });
 
 test("no log looks like damage", async () => {
-  const property = fc.asyncProperty(randomLog, async (entries) => {
+  const property = fc.property(randomLog, async (entries) => {
     await redis.flushall();
     await log.applier.apply(entries);
     expect(await findDamage()).toEqual([]);

@@ -1,5 +1,5 @@
 // Tests that a dump is the exact state at its index, regardless of entries applied while it is read.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
 import type { CommittedEntry } from "../../../../src/queue/state/committed-entry.js";
@@ -50,7 +50,7 @@ describe("a dump", () => {
   it("matches the state at its index byte for byte, despite concurrent entries", async () => {
     const steps = fc.array(fc.nat(6), { minLength: 1, maxLength: 10 });
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         randomLog,
         fc.nat(59),
         steps,
@@ -100,7 +100,7 @@ describe("a dump", () => {
     const ids = Array.from({ length: 24 }, (_, i) => `t${i}`);
     const orders = fc.shuffledSubarray(ids, { minLength: 24 });
     await fc.assert(
-      fc.asyncProperty(orders, fc.integer({ min: 1, max: 5 }), async (order, maxItemsPerPiece) => {
+      fc.property(orders, fc.integer({ min: 1, max: 5 }), async (order, maxItemsPerPiece) => {
         const source = await freshRedis(0);
         for (const id of ids) await source.log.append(submit(id));
         const expected = await stateOf(source);

@@ -1,5 +1,5 @@
 // Tests dependencies and children in the replicated state: retries, retention, snapshots and cost.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, it } from "vitest";
 import {
   AttemptOutcome,
@@ -487,7 +487,7 @@ async function expectNoLeak(current: LoggedRedis): Promise<void> {
 
 it("gives the same state in one batch and after a restore, and holds nothing forever", async () => {
   await fc.assert(
-    fc.asyncProperty(actions, fc.nat(19), fc.boolean(), async (list, laggingIndex, isVersion4) => {
+    fc.property(actions, fc.nat(19), fc.boolean(), async (list, laggingIndex, isVersion4) => {
       const current = await freshRedis(0);
       const { log } = current;
       for (const action of list) await applyAction(log, action, isVersion4);

@@ -1,6 +1,6 @@
 // Tests scripts that fail midway. Every reader must detect the partial state, and a restore must reproduce the
 // log's state byte for byte.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import {
@@ -112,7 +112,7 @@ describe("a script that fails midway", () => {
     let partialWrites = 0;
     const cases = [randomLog, fc.nat(20), fc.nat(20), fc.constantFrom(...WRITE_COMMANDS)] as const;
     await fc.assert(
-      fc.asyncProperty(...cases, async (log, faultIndex, snapshotIndex, command) => {
+      fc.property(...cases, async (log, faultIndex, snapshotIndex, command) => {
         const appliedBeforeFault = Math.min(faultIndex, log.length);
         const index = Math.min(snapshotIndex, appliedBeforeFault);
         const reference = await freshRedis(0);

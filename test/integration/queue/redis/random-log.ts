@@ -1,5 +1,5 @@
 // Generates random logs with fast-check. They use few tasks, so that commands encounter every state.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Finish } from "../../../../src/gen/mesh/v1/command.js";
 import {
   AttemptOutcome,

@@ -1,5 +1,5 @@
 // Tests with random logs that Redis matches the model and that applying a log is deterministic.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Redis } from "ioredis";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { OnDependencyFailure, TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
@@ -68,7 +68,7 @@ describe("a random log", () => {
 
   it("produces the same states and outcomes as the model", async () => {
     await fc.assert(
-      fc.asyncProperty(modelledLog, pieceLengths, async (log, lengths) => {
+      fc.property(modelledLog, pieceLengths, async (log, lengths) => {
         const model = new TaskModel(IDEMPOTENCY_WINDOW_MS);
         for (const { index, batch } of log) {
           for (const { kind } of batch?.commands ?? []) {
@@ -115,7 +115,7 @@ describe("a random log", () => {
 
   it("produces the same bytes however it is split into batches", async () => {
     await fc.assert(
-      fc.asyncProperty(randomLog, pieceLengths, pieceLengths, async (log, lengthsA, lengthsB) => {
+      fc.property(randomLog, pieceLengths, pieceLengths, async (log, lengthsA, lengthsB) => {
         const reported: string[][] = [];
         for (const [serverIndex, lengths] of [lengthsA, lengthsB].entries()) {
           const { applier } = await freshLog(serverIndex);

@@ -1,6 +1,6 @@
 // Tests restoring a snapshot into an empty or stale Redis. The final state must match the snapshot, even if the
 // restore is interrupted.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Redis } from "ioredis";
 import { describe, expect, it } from "vitest";
 import { TaskStatus } from "../../../../src/gen/mesh/v1/task.js";
@@ -123,7 +123,7 @@ describe("restoring Redis from a snapshot", () => {
 
   it("produces the snapshot's state in an empty or lagging Redis", async () => {
     await fc.assert(
-      fc.asyncProperty(randomLog, fc.nat(59), fc.nat(59), async (log, to, from) => {
+      fc.property(randomLog, fc.nat(59), fc.nat(59), async (log, to, from) => {
         const index = Math.min(to, log.length);
         const laggingIndex = Math.min(from, index);
         const original = await freshRedis(0);

@@ -1,6 +1,6 @@
 // Drives random commands through the three implementations of the assignment rules: the leader's speculative
 // state, the assignment table and the Lua scripts. They are compared after every entry.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Redis } from "ioredis";
 import { expect, test } from "vitest";
 import type { Finish, OperateCommand, Release } from "../../../../src/gen/mesh/v1/command.js";
@@ -322,7 +322,7 @@ test("the speculative state, the assignment table and Redis agree after every en
   const deadlinesMs = fc.tuple(...IDS.map(() => fc.constantFrom(0, 20, 40, 100)));
   const steps = fc.array(step, { maxLength: 40, size: "max" });
   await fc.assert(
-    fc.asyncProperty(deadlinesMs, steps, async (deadlines, all) => {
+    fc.property(deadlinesMs, steps, async (deadlines, all) => {
       await redis.flushall();
       const harness = new Harness(redis);
       await harness.submit(deadlines);

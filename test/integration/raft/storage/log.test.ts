@@ -1,8 +1,8 @@
 // Tests that the log on disk reads back correctly after any sequence of appends and truncations.
 import { readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
-import { crc32c } from "@node-rs/crc32";
-import fc from "fast-check";
+import { crc32c } from "node:zlib";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { type Entry, logIndex, openRaftStorage } from "../../../../src/raft/index.js";
 import {
@@ -87,7 +87,7 @@ const operation: fc.Arbitrary<Operation> = fc.oneof(
 );
 
 test("any history of appends, truncations, snapshots and restarts reads like a plain array", async () => {
-  const property = fc.asyncProperty(fc.array(operation, { maxLength: 30 }), async (operations) => {
+  const property = fc.property(fc.array(operation, { maxLength: 30 }), async (operations) => {
     const dir = await newFolder();
     const settings = { segmentBytes: 400, cacheBytes: 600 };
     let storage = await openNew(dir, settings);

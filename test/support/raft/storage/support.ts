@@ -3,7 +3,7 @@
 import { cp, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { crc32c } from "@node-rs/crc32";
+import { crc32c } from "node:zlib";
 import { onTestFinished } from "vitest";
 import type { RaftStorage } from "../../../../src/raft/index.js";
 import {

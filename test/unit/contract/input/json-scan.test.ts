@@ -1,6 +1,6 @@
 // Compares the functions that read JSON without parsing it with JSON.parse.
 import { isDeepStrictEqual } from "node:util";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { visit } from "jsonc-parser";
 import { expect, test } from "vitest";
 import { jsonDigest } from "../../../../src/contract/input/json-digest.js";
@@ -95,8 +95,8 @@ function respelled(one: unknown, isReversed = false): string {
     );
 }
 
-test("compacts any spelling to that of JSON.stringify", () => {
-  fc.assert(
+test("compacts any spelling to that of JSON.stringify", async () => {
+  await fc.assert(
     fc.property(value, (one) => {
       expect(kindOf(respelled(one))).toBeUndefined();
       expect(compactText(Buffer.from(respelled(one)))).toBe(JSON.stringify(one));
@@ -108,9 +108,9 @@ test("compacts any spelling to that of JSON.stringify", () => {
   );
 });
 
-test("reads and replaces the parts of objects and arrays", () => {
+test("reads and replaces the parts of objects and arrays", async () => {
   const objects = fc.dictionary(fc.constantFrom("a", "B", "é/", '"', "__proto__"), value);
-  fc.assert(
+  await fc.assert(
     fc.property(objects, fc.array(value), (object, array) => {
       const text = respelled(object);
       const members: [string, unknown][] = [];
@@ -127,9 +127,9 @@ test("reads and replaces the parts of objects and arrays", () => {
   );
 });
 
-test("reading the parts of invalid text terminates", () => {
+test("reading the parts of invalid text terminates", async () => {
   const text = fc.string({ unit: fc.constantFrom(...Array.from('{}[]":,\\ a1')) });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom("[", '{"a":'), text, (start, rest) => {
       expect([...itemsOf(start + rest)].length).toBeLessThanOrEqual(rest.length + 1);
       expect(withParts(start + rest, { b: "1" })).toMatch(/"b":1}$/);
@@ -138,7 +138,7 @@ test("reading the parts of invalid text terminates", () => {
   );
 });
 
-test("two texts have the same digest exactly if their values are equal", () => {
+test("two texts have the same digest exactly if their values are equal", async () => {
   const { small } = fc.letrec((tie) => ({
     small: fc.oneof(
       { maxDepth: 3 },
@@ -149,8 +149,8 @@ test("two texts have the same digest exactly if their values are equal", () => {
   }));
   const byDigest = new Map<string, unknown>();
   for (const one of [
-    ...fc.sample(small, { seed: 1, numRuns: 20_000 }),
-    ...fc.sample(value, RUNS),
+    ...(await fc.sample(small, { seed: 1, numRuns: 20_000 })),
+    ...(await fc.sample(value, RUNS)),
   ]) {
     const digest = jsonDigest(JSON.stringify(one));
     if (jsonDigest(respelled(one, true)) !== digest) expect.fail(`respelled ${respelled(one)}`);

@@ -1,5 +1,5 @@
 // Tests three fitness monitors that exchange reports on a simulated clock, each at its own offset within the second.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { FitnessReport } from "../../../../src/gen/mesh/v1/fitness.js";
 import { CpuWatch } from "../../../../src/node/fitness/cpu-watch.js";
@@ -448,18 +448,18 @@ describe("a fault of the leader", () => {
 describe("nothing moves", () => {
   const offset = fc.integer({ min: 0, max: 19 }).map((steps) => steps * STEP_MS);
 
-  test("for a fault that all nodes share, if they notice its start and end up to 1.6 s apart", () => {
+  test("for a fault that all nodes share, if they notice its start and end up to 1.6 s apart", async () => {
     const fault = fc.constantFrom(NO_REDIS, HUNG, { syncMs: 400 });
     const order = fc.shuffledSubarray(IDS, { minLength: 3 });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.tuple(offset, offset, offset),
         fault,
         order,
         order,
-        (offsets, facts, ...orders) => {
+        (offsets, facts, startOrder, endOrder) => {
           const mesh = new Mesh(offsets);
-          for (const [phase, ids] of orders.entries()) {
+          for (const [phase, ids] of [startOrder, endOrder].entries()) {
             for (const id of ids) {
               mesh.facts[id] = phase === 0 ? facts : {};
               expect(mesh.run(800)).toBe(10);

@@ -1,5 +1,5 @@
 // Property tests for membership planning. No planned change may risk the quorum, and planning must terminate.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
   type MemberView,
@@ -52,8 +52,8 @@ describe("for any observed membership", () => {
       return { view, rules: { ...RULES, voters } };
     });
 
-  test("a voter change has a live majority before and after, and keeps the leader", () => {
-    fc.assert(
+  test("a voter change has a live majority before and after, and keeps the leader", async () => {
+    await fc.assert(
       fc.property(views, ({ view, rules }) => {
         const step = planMembership(view, rules);
         if (step === undefined) return;
@@ -90,8 +90,8 @@ describe("for any observed membership", () => {
     );
   });
 
-  test("Raft accepts the planned change", () => {
-    fc.assert(
+  test("Raft accepts the planned change", async () => {
+    await fc.assert(
       fc.property(views, ({ view, rules }) => {
         const step = planMembership(view, rules);
         if (step === undefined) return;
@@ -111,8 +111,8 @@ describe("for any observed membership", () => {
     );
   });
 
-  test("applying the planned steps in sequence terminates", () => {
-    fc.assert(
+  test("applying the planned steps in sequence terminates", async () => {
+    await fc.assert(
       fc.property(views, ({ view, rules }) => {
         let { members, nonMembers } = view;
         for (let steps = 0; ; steps += 1) {

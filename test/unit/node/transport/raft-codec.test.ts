@@ -1,5 +1,5 @@
 // Tests that every Raft message survives a round trip through the wire encoding.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { EntryKind as WireEntryKind, ExchangeRequest } from "../../../../src/gen/raft/v1/raft.js";
 import { MalformedRaftMessage } from "../../../../src/rpc/transport/errors.js";
@@ -190,16 +190,16 @@ function comparable(value: unknown): unknown {
 }
 
 describe("a Raft message on the wire", () => {
-  test.each(Object.entries(byKind))("a %s round-trips unchanged", (_kind, arbitrary) => {
-    fc.assert(
+  test.each(Object.entries(byKind))("a %s round-trips unchanged", async (_kind, arbitrary) => {
+    await fc.assert(
       fc.property(arbitrary, (message) => {
         expect(comparable(roundTrip([message]))).toStrictEqual(comparable([message]));
       }),
     );
   });
 
-  test("messages in one exchange keep their order", () => {
-    fc.assert(
+  test("messages in one exchange keep their order", async () => {
+    await fc.assert(
       fc.property(fc.array(fc.oneof(...Object.values(byKind)), { maxLength: 8 }), (messages) => {
         expect(comparable(roundTrip(messages))).toStrictEqual(comparable(messages));
       }),

@@ -1,16 +1,16 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { OldestFirstMap } from "../../../../src/platform/collections/oldest-first-map.js";
 
 describe("OldestFirstMap", () => {
-  it("behaves like a Map whose first entry is removed, for any sequence of operations", () => {
+  it("behaves like a Map whose first entry is removed, for any sequence of operations", async () => {
     const step = fc.oneof(
       fc.record({ kind: fc.constant("set" as const), key: fc.nat(20) }),
       fc.record({ kind: fc.constant("renew" as const), key: fc.nat(20) }),
       fc.constant({ kind: "take" as const }),
       fc.constant({ kind: "clear" as const }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 300 }), (steps) => {
         const map = new OldestFirstMap<number, number>();
         const model = new Map<number, number>();

@@ -1,5 +1,5 @@
 // Tests the config file's JSON parser. Values match JSON.parse, and errors include their position.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { JsonSyntaxError, parseJson } from "../../../../src/platform/config/json-source.js";
 
@@ -14,8 +14,8 @@ function syntaxErrorOf(text: string): string {
 }
 
 describe("parseJson", () => {
-  test("returns the same value as JSON.parse for valid input", () => {
-    fc.assert(
+  test("returns the same value as JSON.parse for valid input", async () => {
+    await fc.assert(
       fc.property(fc.jsonValue({ maxDepth: 4 }), fc.constantFrom(undefined, 2), (value, indent) => {
         const text = JSON.stringify(value, undefined, indent);
         expect(parseJson(text).value).toEqual(JSON.parse(text));
@@ -23,7 +23,7 @@ describe("parseJson", () => {
     );
   });
 
-  test("never accepts input that JSON.parse rejects", () => {
+  test("never accepts input that JSON.parse rejects", async () => {
     const fragment = fc.constantFrom(
       "{",
       "}",
@@ -38,7 +38,7 @@ describe("parseJson", () => {
       "-",
       "true",
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fragment, { maxLength: 8 }), (parts) => {
         const text = parts.join("");
         const accepted = syntaxErrorOf(text) === "no fault";

@@ -1,5 +1,5 @@
 // Tests the invariants that hold under every balancing policy, for any nodes and tasks.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import { configSchema } from "../../../../src/platform/config/schema.js";
 import { seededRandom } from "../../../../src/rpc/links/link-table.js";
@@ -60,8 +60,8 @@ test.each(POLICY_NAMES)("the config accepts %s", (policy) => {
 });
 
 describe.each(POLICY_NAMES)("under %s", (policyName) => {
-  test("no node exceeds its slots or gets a task it cannot run, and no runnable task waits for a free slot", () => {
-    fc.assert(
+  test("no node exceeds its slots or gets a task it cannot run, and no runnable task waits for a free slot", async () => {
+    await fc.assert(
       fc.property(
         fc.array(node, { minLength: 1, maxLength: 6 }),
         fc.array(round, { minLength: 1, maxLength: 5 }),

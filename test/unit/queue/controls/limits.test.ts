@@ -1,5 +1,5 @@
 // The order and timing of starts under the settings of keys and under named limits.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { ConfigureLimitCommand } from "../../../../src/gen/mesh/v1/command.js";
 import type { Limit } from "../../../../src/gen/mesh/v1/limit.js";
@@ -348,7 +348,7 @@ describe("a named limit", () => {
     expect(s.start()).toEqual(["high", "high"]);
   });
 
-  test("keeps every period within its count, starts every task and wastes little, across elections", () => {
+  test("keeps every period within its count, starts every task and wastes little, across elections", async () => {
     const kind = fc.record({
       amount: fc.oneof(fc.integer({ min: 1, max: 30 }), fc.integer({ min: 1, max: 200 })),
       key: fc.constantFrom("a", "b", "c"),
@@ -375,6 +375,6 @@ describe("a named limit", () => {
         expect(period.reduce((sum, one) => sum + amountOf(one), 0)).toBeLessThanOrEqual(200);
       }
     });
-    fc.assert(property, { seed: 108, numRuns: 100 });
+    await fc.assert(property, { seed: 108, numRuns: 100 });
   });
 });

@@ -1,6 +1,6 @@
 // Tests the choice of the next task across queues: priorities, aging, weighted shares and skipping blocked
 // queues.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import type { QueueLimits } from "../../../../src/gen/mesh/v1/queue.js";
 import { QueueGates } from "../../../../src/queue/controls/queue-gates.js";
@@ -56,10 +56,10 @@ function counts(queues: readonly string[]): Record<string, number> {
 }
 
 describe("queues at the same priority", () => {
-  test("start in the same order, however the starts are split into rounds", () => {
+  test("start in the same order, however the starts are split into rounds", async () => {
     const queue = fc.constantFrom("a", "b", "c", "d", "e");
     const step = fc.record({ queue, added: fc.nat(6), removed: fc.nat(30), starts: fc.nat(8) });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 12 }), (steps) => {
         const harness = new QueueOrderHarness();
         const weights = new Map([["a", 2]]);
@@ -264,7 +264,7 @@ describe("a blocked queue", () => {
 });
 
 describe("for any settings and submissions", () => {
-  test("no limit is exceeded, and every task eventually starts", () => {
+  test("no limit is exceeded, and every task eventually starts", async () => {
     const queue = fc.constantFrom("a", "b", "c");
     const limits = fc.record({
       concurrency: fc.constantFrom(0, 1, 2),
@@ -278,7 +278,7 @@ describe("for any settings and submissions", () => {
       priority: fc.nat(9),
       slots: fc.nat(3),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(action, { maxLength: 60 }), (actions) => {
         const harness = new QueueOrderHarness();
         let unstarted = 0;

@@ -1,6 +1,6 @@
 // Tests that Redis follows the log without gaps or repeats, one call at a time, through outages and lost
 // writes.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import type { CommittedEntry } from "../../../../src/queue/state/committed-entry.js";
 import {
@@ -160,7 +160,7 @@ describe("RedisSync", () => {
       "concurrent-write",
     );
     await fc.assert(
-      fc.asyncProperty(fc.array(fault, { maxLength: 25 }), fc.nat(15), async (faults, length) => {
+      fc.property(fc.array(fault, { maxLength: 25 }), fc.nat(15), async (faults, length) => {
         const redis = new FaultyRedis();
         redis.faults = faults;
         const { sync, log, states } = createSync(redis, length);

@@ -1,5 +1,5 @@
 // Tests scheduling: order, balancing across nodes, leases and due times.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { leastLoadedPolicy } from "../../../../src/queue/balancing/policies.js";
 import type { BalancerPolicy } from "../../../../src/queue/balancing/policy.js";
@@ -115,12 +115,12 @@ describe("the leader's view of a node's lease", () => {
 });
 
 describe("the order of pending tasks of one kind", () => {
-  test("matches a sorted list under any inserts and removals", () => {
+  test("matches a sorted list under any inserts and removals", async () => {
     const step = fc.record({
       act: fc.constantFrom("insert", "insert", "shift", "pop", "remove" as const),
       sequence: fc.nat(40),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 200 }), (steps) => {
         const fifo = new Fifo();
         let model: number[] = [];

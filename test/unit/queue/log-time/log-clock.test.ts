@@ -1,5 +1,5 @@
 // Tests log time with clocks that jump, stop, sleep and disagree.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { beforeEach, describe, expect, test } from "vitest";
 import {
   type ClockEvent,
@@ -323,7 +323,7 @@ describe("after a machine sleeps", () => {
   });
 });
 
-test("log time never goes back or stops, and stays near real time while one clock is wrong", () => {
+test("log time never goes back or stops, and stays near real time while one clock is wrong", async () => {
   const change = fc.record({
     node: fc.constantFrom("n1", "n2", "n3"),
     byMs: fc.constantFrom(
@@ -338,7 +338,7 @@ test("log time never goes back or stops, and stays near real time while one cloc
     forMs: fc.integer({ min: 1, max: 9_000 }),
     isReElected: fc.boolean(),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(change, { maxLength: 20 }), (changes) => {
       clocks = new FakeClocks(NOW_MS);
       realMs = NOW_MS;

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import {
   Assignment,
@@ -48,12 +48,12 @@ describe("assignments in the log", () => {
     assignCommand(Array.from({ length: 100 }, () => BASE_ASSIGNMENT)),
   );
 
-  it("decode to what was encoded", () => {
+  it("decode to what was encoded", async () => {
     const variant = fc.oneof(fc.constant({}), fc.constantFrom(...VARIANTS));
     const command = fc
       .array(variant.map((one) => Object.freeze({ ...BASE_ASSIGNMENT, ...one })))
       .map(assignCommand);
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(command), (commands) => {
         const batch = batchOf(...commands);
         expect(decodeBatch(encodeBatch(batch).data)).toEqual(batch);

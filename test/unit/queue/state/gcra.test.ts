@@ -1,5 +1,5 @@
 // Tests that the rate limit is never exceeded in any window, and that the full rate is reachable.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { RateLimit } from "../../../../src/gen/mesh/v1/queue.js";
 import {
@@ -60,9 +60,9 @@ describe("a rate limit", () => {
     );
   });
 
-  test("holds in every window for any polling times, allowing for the burst", () => {
+  test("holds in every window for any polling times, allowing for the burst", async () => {
     const waits = fc.array(fc.integer({ min: 0, max: 100 }), { maxLength: 40 });
-    fc.assert(
+    await fc.assert(
       fc.property(limits, waits, (limit, steps) => {
         let nowMs = NOW_MS;
         const starts = startsOf(
@@ -81,8 +81,8 @@ describe("a rate limit", () => {
     );
   });
 
-  test("reaches its full rate if polled as soon as each start is allowed", () => {
-    fc.assert(
+  test("reaches its full rate if polled as soon as each start is allowed", async () => {
+    await fc.assert(
       fc.property(limits, (limit) => {
         let state: RateState = UNUSED_RATE;
         let nowMs = NOW_MS;

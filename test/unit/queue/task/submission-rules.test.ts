@@ -1,5 +1,5 @@
 // Tests submission defaults and validation, retry delays and attempt outcomes.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ulid } from "ulid";
 import { describe, expect, test } from "vitest";
 import { AttemptOutcome, BackoffType } from "../../../../src/gen/mesh/v1/task.js";
@@ -96,8 +96,8 @@ describe("the retry delay", () => {
   });
   const random = fc.double({ min: 0, max: 1, maxExcluded: true, noNaN: true });
 
-  test("is at least delayMs, and at most maxMs or the delay plus jitter", () => {
-    fc.assert(
+  test("is at least delayMs, and at most maxMs or the delay plus jitter", async () => {
+    await fc.assert(
       fc.property(
         backoff,
         fc.integer({ min: 1, max: 1_000 }),

@@ -1,5 +1,5 @@
 // Tests how followers react to true and false reports from the transport that a process has exited.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { type NodeId, nodeId } from "../../../../src/raft/core/index.js";
 import { membershipOf, ScenarioCluster } from "../../../support/raft-scenario-cluster.js";
@@ -96,25 +96,29 @@ describe("a leader that has exited", () => {
 });
 
 describe("a live leader that is falsely reported to have exited", () => {
-  it("stays leader, whichever servers get the report and however often", () => {
+  it("stays leader, whichever servers get the report and however often", async () => {
     const exitReports = fc.array(
       fc.record({ id: fc.constantFrom(SECOND, THIRD), ticks: fc.nat(3) }),
       {
         maxLength: 60,
       },
     );
-    fc.assert(
-      fc.property(exitReports, fc.infiniteStream(fc.nat(99)), (reports, numbers) => {
-        const draws = () => Array.from({ length: 50 }, () => (numbers.next().value ?? 0) / 100);
-        const cluster = clusterLedByFirst({ [SECOND]: draws(), [THIRD]: draws() });
-        for (const { id, ticks } of reports) {
-          cluster.core(id).reportExited(FIRST);
-          advanceTicks(cluster, ticks);
-        }
-        advanceTicks(cluster, 3 * ELECTION_TICKS);
-        const { role, term } = cluster.core(FIRST).status();
-        expect({ role, term }).toEqual({ role: "leader", term: 1 });
-      }),
+    await fc.assert(
+      fc.property(
+        exitReports,
+        fc.iterator(fc.nat(99), { minLength: Infinity }),
+        (reports, numbers) => {
+          const draws = () => Array.from({ length: 50 }, () => (numbers.next().value ?? 0) / 100);
+          const cluster = clusterLedByFirst({ [SECOND]: draws(), [THIRD]: draws() });
+          for (const { id, ticks } of reports) {
+            cluster.core(id).reportExited(FIRST);
+            advanceTicks(cluster, ticks);
+          }
+          advanceTicks(cluster, 3 * ELECTION_TICKS);
+          const { role, term } = cluster.core(FIRST).status();
+          expect({ role, term }).toEqual({ role: "leader", term: 1 });
+        },
+      ),
       { numRuns: 100 },
     );
   });

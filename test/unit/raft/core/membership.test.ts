@@ -1,5 +1,5 @@
 // Tests how configurations are encoded, changed and tracked in the log.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import {
   decodeMembership,
@@ -33,14 +33,14 @@ function entry(index: number, membership: Membership): Entry {
 }
 
 describe("a configuration", () => {
-  it("survives an encoding round trip", () => {
+  it("survives an encoding round trip", async () => {
     const incarnation = fc.integer({ min: 1 });
     const member = fc.record(
       { id: fc.string().map(nodeId), address: fc.string(), incarnation },
       { requiredKeys: ["id", "address"] },
     );
     const members = fc.array(member);
-    fc.assert(
+    await fc.assert(
       fc.property(
         members,
         members,

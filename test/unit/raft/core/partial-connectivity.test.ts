@@ -1,6 +1,6 @@
 // Tests liveness when some links are permanently down. If one server reaches a majority directly, the cluster
 // elects and keeps a leader that reaches a majority (Omni-Paxos, EuroSys 2023, section 2).
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { nodeId } from "../../../../src/raft/core/index.js";
 import { membershipOf, ScenarioCluster } from "../../../support/raft-scenario-cluster.js";
@@ -71,44 +71,47 @@ function leaderOf(cluster: ScenarioCluster, ids: readonly NodeId[]): { id: NodeI
 }
 
 describe("a cluster with links that are down", () => {
-  it.each([3, 4, 5])("of %i servers has a leader while one of them reaches a majority", (size) => {
-    const links = (size * (size - 1)) / 2;
-    const outdated = fc.array(fc.boolean(), { minLength: size, maxLength: size });
-    const down = fc.array(fc.boolean(), { minLength: links, maxLength: links });
-    fc.assert(
-      fc.property(down, outdated, fc.nat(10_000), (isDown, isOutdated, seed) => {
-        // given a leader, a minority that lacks entries, and then links that go down
-        const { cluster, ids } = newCluster(size, seed);
-        cluster.core(nodeId("1")).campaign();
-        cluster.stabilize(ids);
-        commitWithout(cluster, ids, minority(ids, isOutdated));
-        const neighbours = new Map(ids.map((id) => [id, 1]));
-        let link = 0;
-        ids.forEach((a, position) => {
-          for (const b of ids.slice(position + 1)) {
-            if (isDown[link] === true) {
-              cluster.cut(a, b);
-              cluster.cut(b, a);
-            } else {
-              for (const id of [a, b]) neighbours.set(id, (neighbours.get(id) ?? 0) + 1);
+  it.each([3, 4, 5])(
+    "of %i servers has a leader while one of them reaches a majority",
+    async (size) => {
+      const links = (size * (size - 1)) / 2;
+      const outdated = fc.array(fc.boolean(), { minLength: size, maxLength: size });
+      const down = fc.array(fc.boolean(), { minLength: links, maxLength: links });
+      await fc.assert(
+        fc.property(down, outdated, fc.nat(10_000), (isDown, isOutdated, seed) => {
+          // given a leader, a minority that lacks entries, and then links that go down
+          const { cluster, ids } = newCluster(size, seed);
+          cluster.core(nodeId("1")).campaign();
+          cluster.stabilize(ids);
+          commitWithout(cluster, ids, minority(ids, isOutdated));
+          const neighbours = new Map(ids.map((id) => [id, 1]));
+          let link = 0;
+          ids.forEach((a, position) => {
+            for (const b of ids.slice(position + 1)) {
+              if (isDown[link] === true) {
+                cluster.cut(a, b);
+                cluster.cut(b, a);
+              } else {
+                for (const id of [a, b]) neighbours.set(id, (neighbours.get(id) ?? 0) + 1);
+              }
+              link += 1;
             }
-            link += 1;
-          }
-        });
-        const reachesMajority = (id: NodeId) => (neighbours.get(id) ?? 0) * 2 > size;
-        fc.pre(ids.some(reachesMajority));
-        // when time passes
-        advanceTicks(cluster, ids, TICKS_TO_ELECT);
-        // then a server that reaches a majority is elected, commits and stays leader
-        const leader = leaderOf(cluster, ids);
-        expect(reachesMajority(leader.id)).toBe(true);
-        const result = cluster.core(leader.id).propose([new Uint8Array(1)]);
-        advanceTicks(cluster, ids, TICKS_TO_STAY_LEADER);
-        expect(leaderOf(cluster, ids)).toEqual(leader);
-        const { commit } = cluster.core(leader.id).status();
-        expect(result).toMatchObject({ kind: "accepted", index: commit });
-      }),
-      { numRuns: RUNS, seed: 1 },
-    );
-  });
+          });
+          const reachesMajority = (id: NodeId) => (neighbours.get(id) ?? 0) * 2 > size;
+          fc.pre(ids.some(reachesMajority));
+          // when time passes
+          advanceTicks(cluster, ids, TICKS_TO_ELECT);
+          // then a server that reaches a majority is elected, commits and stays leader
+          const leader = leaderOf(cluster, ids);
+          expect(reachesMajority(leader.id)).toBe(true);
+          const result = cluster.core(leader.id).propose([new Uint8Array(1)]);
+          advanceTicks(cluster, ids, TICKS_TO_STAY_LEADER);
+          expect(leaderOf(cluster, ids)).toEqual(leader);
+          const { commit } = cluster.core(leader.id).status();
+          expect(result).toMatchObject({ kind: "accepted", index: commit });
+        }),
+        { numRuns: RUNS, seed: 1 },
+      );
+    },
+  );
 });

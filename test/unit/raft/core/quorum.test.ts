@@ -1,6 +1,6 @@
 // Table-driven tests of quorum arithmetic. Each letter is a voter. A number is its match index, and a vote is +
 // (granted), - (denied) or . (pending).
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { quorumIndex, quorumVote } from "../../../../src/raft/core/quorum/joint.js";
 import { majorityIndex, majorityVote } from "../../../../src/raft/core/quorum/majority.js";
@@ -108,10 +108,10 @@ describe("a joint quorum", () => {
     },
   );
 
-  it("has the same index as a brute-force count of voters", () => {
+  it("has the same index as a brute-force count of voters", async () => {
     const voterSet = fc.uniqueArray(fc.constantFrom(..."ABCDEFGHI".split("")), { maxLength: 7 });
     const values = fc.array(fc.nat(9), { minLength: 9, maxLength: 9 });
-    fc.assert(
+    await fc.assert(
       fc.property(voterSet, voterSet, values, (incoming, outgoing, matchIndexes) => {
         fc.pre(incoming.length > 0);
         const matchIndexOf = (id: string) => matchIndexes["ABCDEFGHI".indexOf(id)] ?? 0;

@@ -1,5 +1,5 @@
 // Tests that acknowledged writes survive a power loss, and that the operation in flight is atomic.
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import {
   type Entry,
@@ -102,10 +102,12 @@ function matches(storage: RaftStorage, model: Model): boolean {
 }
 
 test("acknowledged writes survive a power loss at any step", async () => {
-  const property = fc.asyncProperty(
+  const property = fc.property(
     fc.array(operation, { minLength: 1, maxLength: 25 }),
     fc.nat({ max: 120 }),
-    fc.infiniteStream(fc.double({ min: 0, max: 1, maxExcluded: true, noNaN: true })),
+    fc.iterator(fc.double({ min: 0, max: 1, maxExcluded: true, noNaN: true }), {
+      minLength: Infinity,
+    }),
     async (operations, steps, randomValues) => {
       const random = () => Number(randomValues.next().value);
       const dir = await newFolder();

@@ -1,7 +1,7 @@
 // Tests that callers see the same results whether the leader returns full tasks, as the previous release does,
 // or brief responses. Messages pass through the wire encoding.
 import { Metadata } from "@grpc/grpc-js";
-import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
+import { TracerProvider } from "@opentelemetry/sdk-trace";
 import { ulid } from "ulid";
 import { describe, expect, test } from "vitest";
 import { ScopedCaller } from "../../../../src/node/api/scoping/caller.js";
@@ -135,7 +135,7 @@ const scoped: Middleware = (leader) => async (request) => {
 
 /** The node creates spans for a client that sends none. */
 const traced: Middleware = (leader) => {
-  const tracer = new NodeTracerProvider().getTracer("test");
+  const tracer = new TracerProvider().getTracer("test");
   const tracing = { tracer, setNextSpanId: () => undefined, close: () => Promise.resolve() };
   const { signal } = new AbortController();
   const context = { signal, deadlineMs: Infinity, metadata: new Metadata() };

@@ -1,6 +1,6 @@
 import { createHook } from "node:async_hooks";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { type Call, CallOrder } from "../../../../src/sdk/bullmq/call-order.js";
 
@@ -17,7 +17,7 @@ test.for(["queue", "worker"])(
       pauses: fc.boolean(),
     });
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { minLength: 10 }), async (steps) => {
+      fc.property(fc.array(step, { minLength: 10 }), async (steps) => {
         const order = new CallOrder(role === "queue");
         const [started, finished] = [new Set<number>(), new Set<number>()];
         const overtaken: number[] = [];

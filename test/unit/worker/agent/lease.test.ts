@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 
 import { MAX_OUTSTANDING_KEEPALIVES, WorkerLease } from "../../../../src/worker/agent/lease.js";
@@ -58,12 +58,12 @@ describe("WorkerLease", () => {
     expect(lease.recordGrant(2, 600)).toBe(true);
   });
 
-  test("never outlasts the lease as the leader counts it, whatever the delays", () => {
+  test("never outlasts the lease as the leader counts it, whatever the delays", async () => {
     const keepalives = fc.array(
       fc.record({ gapMs: fc.nat(500), thereMs: fc.nat(2_000), backMs: fc.nat(2_000) }),
       { minLength: 1, maxLength: 50 },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(keepalives, (plan) => {
         // given keepalives with arbitrary delays in both directions, so that responses are reordered
         const lease = new WorkerLease();
