@@ -53,23 +53,19 @@ export class TaskFeed {
         retryAfterMs: 1_000,
       });
     }
-    let markIndependent = (): void => undefined;
-    let stop = (): void => undefined;
-    const finishIndex = new Promise<number | undefined>((resolve) => {
-      const settle = (index: number | undefined): void => {
-        clearTimeout(timer);
-        signal.removeEventListener("abort", cancel);
-        this.#remove(id, settle);
-        resolve(index);
-      };
-      const cancel = (): void => settle(undefined);
-      const timer = setTimeout(cancel, timeoutMs);
-      signal.addEventListener("abort", cancel, { once: true });
-      this.#add(id, settle);
-      stop = cancel;
-      markIndependent = () => void this.#dependentWaiters.delete(settle);
-      if (signal.aborted) cancel();
-    });
+    const { promise: finishIndex, resolve } = Promise.withResolvers<number | undefined>();
+    const settle = (index: number | undefined): void => {
+      clearTimeout(timer);
+      signal.removeEventListener("abort", stop);
+      this.#remove(id, settle);
+      resolve(index);
+    };
+    const stop = (): void => settle(undefined);
+    const timer = setTimeout(stop, timeoutMs);
+    signal.addEventListener("abort", stop, { once: true });
+    this.#add(id, settle);
+    if (signal.aborted) stop();
+    const markIndependent = (): void => void this.#dependentWaiters.delete(settle);
     return { finishIndex, markIndependent, stop };
   }
 

@@ -37,7 +37,7 @@ export async function dial<Connection>(
   const abort = (): void => attempts.fail(signal?.reason);
   signal?.addEventListener("abort", abort);
   try {
-    return await attempts.outcome;
+    return await attempts.outcome.promise;
   } finally {
     signal?.removeEventListener("abort", abort);
   }
@@ -51,14 +51,12 @@ export function dialPath(path: string): Promise<Socket> {
 }
 
 class Attempts<Connection> {
-  readonly outcome: Promise<Connection>;
+  readonly outcome = Promise.withResolvers<Connection>();
   readonly #target: HostPort;
   readonly #options: DialOptions<Connection>;
   readonly #sockets = new Set<Socket>();
   readonly #redialTimer: NodeJS.Timeout;
   readonly #timeoutTimer: NodeJS.Timeout;
-  #resolve: (connection: Connection) => void = () => undefined;
-  #reject: (error: unknown) => void = () => undefined;
   /** Settles when the next handshake may start. */
   #turn: Promise<unknown> = Promise.resolve();
   #isResolvingName = false;
@@ -68,10 +66,6 @@ class Attempts<Connection> {
   constructor(target: HostPort, options: DialOptions<Connection>) {
     this.#target = target;
     this.#options = options;
-    this.outcome = new Promise((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
-    });
     const tryHost = (): void => void this.#tryHost().catch((error: unknown) => this.fail(error));
     this.#redialTimer = setInterval(tryHost, REDIAL_MS).unref();
     this.#timeoutTimer = setTimeout(() => this.#timeOut(), options.timeoutMs);
@@ -81,7 +75,7 @@ class Attempts<Connection> {
 
   fail(error: unknown): void {
     this.#finish();
-    this.#reject(error);
+    this.outcome.reject(error);
   }
 
   #timeOut(): void {
@@ -133,7 +127,7 @@ class Attempts<Connection> {
       const connection = await this.#handshakeInTurn(socket);
       this.#sockets.delete(socket);
       this.#finish();
-      this.#resolve(connection);
+      this.outcome.resolve(connection);
     } catch (error) {
       socket.destroy();
       throw error;
@@ -149,7 +143,7 @@ class Attempts<Connection> {
       return this.#options.handshake(socket);
     });
     // A success must not pass the turn before the other attempts are closed.
-    const failure = handshake.then(() => this.outcome).catch(() => undefined);
+    const failure = handshake.then(() => this.outcome.promise).catch(() => undefined);
     this.#turn = previous.then(() => settledWithin(failure, REDIAL_MS));
     return handshake;
   }

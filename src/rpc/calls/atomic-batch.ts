@@ -59,16 +59,11 @@ export class GatheredBatch {
   readonly #items: (SubmitTaskRequest | undefined)[] = [];
   readonly #openPositions: Set<number>;
   readonly #responses: Promise<ReadonlyMap<SubmitTaskRequest, SubmitTaskResponse | undefined>>;
-  #complete = (): void => undefined;
-  #reject = (_error: unknown): void => undefined;
+  readonly #gathered = Promise.withResolvers<void>();
 
   constructor(count: number, send: (items: SubmitTaskRequest[]) => Promise<SubmitTaskResponse[]>) {
     this.#openPositions = new Set(Array.from({ length: count }, (_, position) => position));
-    const gathered = new Promise<void>((resolve, reject) => {
-      this.#complete = resolve;
-      this.#reject = reject;
-    });
-    this.#responses = gathered.then(async () => {
+    this.#responses = this.#gathered.promise.then(async () => {
       const items = this.#items.filter((item) => item !== undefined);
       const responses = await send(items);
       return new Map(items.map((item, at) => [item, responses[at]]));
@@ -94,11 +89,12 @@ export class GatheredBatch {
 
   /** Stops waiting for the position's item. */
   skip(position: number): void {
-    if (this.#openPositions.delete(position) && this.#openPositions.size === 0) this.#complete();
+    if (this.#openPositions.delete(position) && this.#openPositions.size === 0)
+      this.#gathered.resolve();
   }
 
   /** Rejects all items, unless the batch is already sent. */
   fail(error: unknown): void {
-    this.#reject(error);
+    this.#gathered.reject(error);
   }
 }

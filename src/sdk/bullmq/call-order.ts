@@ -23,8 +23,7 @@ const CONFLICTS: Readonly<Record<Mode, readonly Mode[]>> = {
 /** The calls that have joined a group since it was last waited for. The previous cohort counts as one more. */
 interface Cohort {
   pending: number;
-  done?: Promise<void>;
-  resolve?: () => void;
+  done?: PromiseWithResolvers<void>;
 }
 
 /** Named groups of calls in flight. Waiting for a group takes constant time and memory, whatever its size. */
@@ -45,10 +44,10 @@ class Groups {
       cohort.pending -= 1;
       if (cohort.pending > 0) return;
       if (this.#latest.get(name) === cohort) this.#latest.delete(name);
-      cohort.resolve?.();
+      cohort.done?.resolve();
     };
     cohort.pending += latest?.done === undefined ? 1 : 2;
-    void latest?.done?.then(leave);
+    void latest?.done?.promise.then(leave);
     this.#latest.set(name, cohort);
     return leave;
   }
@@ -56,7 +55,7 @@ class Groups {
   /** Resolves once the current members have left. Undefined if there are none. */
   done(name: string): Promise<void> | undefined {
     const cohort = this.#latest.get(name);
-    return cohort && (cohort.done ??= new Promise((resolve) => (cohort.resolve = resolve)));
+    return cohort && (cohort.done ??= Promise.withResolvers()).promise;
   }
 }
 

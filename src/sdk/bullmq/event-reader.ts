@@ -29,7 +29,7 @@ export class EventReader {
   readonly #closing = new AbortController();
   /** Resolves the calls of `catchUp`, by the text of their notice. */
   readonly #markers = new Map<string, () => void>();
-  #onReady: () => void = () => undefined;
+  readonly #readiness = Promise.withResolvers<void>();
   #steps: AsyncIterator<WatchStep> | undefined;
   #first: Promise<StreamEntry[]> | undefined;
   /** "<index>-<position>" of a change, followed by ".<n>" if that change has more events than the first n. */
@@ -48,7 +48,7 @@ export class EventReader {
     this.#queue = queue;
     this.#confirm = confirm;
     this.#onError = onError;
-    this.ready = new Promise((resolve) => (this.#onReady = resolve));
+    this.ready = this.#readiness.promise;
     // An ID from Redis starts with a time.
     const time = /^\d{13}\b/.exec(lastEventId ?? "")?.[0];
     this.#afterMs = time === undefined ? -Infinity : queue.session.clock.meshTimeOf(Number(time));
@@ -77,7 +77,7 @@ export class EventReader {
 
   close(): void {
     this.#closing.abort();
-    this.#onReady();
+    this.#readiness.resolve();
     for (const resolve of this.#markers.values()) resolve();
   }
 
@@ -86,7 +86,7 @@ export class EventReader {
       const isFirst = this.#steps === undefined;
       const step = (this.#steps ??= this.#watch()).next();
       const [next] = await Promise.all([step, isFirst && this.#confirm()]);
-      this.#onReady();
+      this.#readiness.resolve();
       if (next.done === true) return [];
       if (next.value.kind === "changes") {
         await this.#confirm();

@@ -81,12 +81,12 @@ export class Lane {
   /** A busy machine can fail the first tries of many workers that start together. */
   readonly #reportsErrorsFromMs: number;
   #isClosed = false;
-  #onAttached: () => void = () => undefined;
+  readonly #attachment = Promise.withResolvers<void>();
 
   constructor(session: Session, options: LaneOptions) {
     this.#options = options;
     this.#reportsErrorsFromMs = performance.now() + session.timeoutMs;
-    this.attached = new Promise((resolve) => (this.#onAttached = resolve));
+    this.attached = this.#attachment.promise;
     const open = (): Promise<void> | undefined =>
       this.#isClosed ? undefined : (this.#opened = this.#open(session));
     // The backend reports why a worker is not admitted.
@@ -144,8 +144,7 @@ export class Lane {
   /** Starts the oldest task, if one may start. */
   start(): Attempt | undefined {
     for (let assign = this.#nextStartable(); assign !== undefined; assign = this.#nextStartable()) {
-      let settle: (result: AttemptResult) => void = () => undefined;
-      const result = new Promise<AttemptResult>((resolve) => (settle = resolve));
+      const { promise: result, resolve: settle } = Promise.withResolvers<AttemptResult>();
       if (this.#runner.start(assign, () => result)) return this.#attemptOf(assign, settle);
     }
     return undefined;
@@ -164,7 +163,7 @@ export class Lane {
     const attempts = unreported.map(({ assignment }) => assignment);
     await this.#worker?.stop(0, attempts, abandons);
     for (const { resolve } of this.#started.values()) resolve?.();
-    this.#onAttached();
+    this.#attachment.resolve();
   }
 
   async #open(session: Session): Promise<void> {
@@ -217,7 +216,7 @@ export class Lane {
         case "attached":
           this.workerId = message.workerId;
           this.outlook.reset();
-          this.#onAttached();
+          this.#attachment.resolve();
           break;
         case "said":
           // As with Redis, failing to connect is an error. BullMQ reports later problems in its own way.

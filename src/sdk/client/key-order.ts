@@ -13,8 +13,7 @@ export class KeyOrder {
 
   reserve(key: string): KeyTicket {
     const ready = this.#lastByKey.get(key);
-    let release = (): void => undefined;
-    const released = new Promise<void>((resolve) => (release = resolve));
+    const { promise: released, resolve: release } = Promise.withResolvers<void>();
     const last: Promise<void> = Promise.all([ready, released]).then(() => {
       if (this.#lastByKey.get(key) === last) this.#lastByKey.delete(key);
     });

@@ -93,8 +93,7 @@ export class StrictRuns {
   }
 
   #start(code: () => unknown): [Run, Promise<Ending | Settled>] {
-    let onEnded!: (ending: Ending | Settled) => void;
-    const ended = new Promise<Ending | Settled>((resolve) => (onEnded = resolve));
+    const { promise: ended, resolve: onEnded } = Promise.withResolvers<Ending | Settled>();
     const run: Run = (this.#latest = new Run({
       ...this.#host(),
       onEnded,

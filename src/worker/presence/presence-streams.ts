@@ -149,8 +149,7 @@ export class PresenceStreams {
 
   #awaitSlots(slots: readonly Slot[]): void {
     if (slots.length === 0 || this.#waking !== undefined) return;
-    let resolve = (): void => undefined;
-    const done = new Promise<void>((onDone) => (resolve = onDone));
+    const { promise: done, resolve } = Promise.withResolvers<void>();
     const finish = (): void => {
       clearTimeout(timer);
       this.#waking = undefined;

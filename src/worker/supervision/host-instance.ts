@@ -53,8 +53,7 @@ export class HostInstance {
   /** Resolves with the module's types, or rejects with a UserModuleError. */
   readonly loaded: Promise<readonly HostedType[]>;
   readonly exited: Promise<void>;
-  #settleLoad:
-    { resolve(types: readonly HostedType[]): void; reject(error: Error): void } | undefined;
+  readonly #loading = Promise.withResolvers<readonly HostedType[]>();
   #heartbeat: NodeJS.Timeout | undefined;
   readonly #stopStartTimer: () => void;
   #stopGraceTimer: (() => void) | undefined;
@@ -75,9 +74,7 @@ export class HostInstance {
     this.#listener = listener;
     this.#untilMs = untilMs;
     const { isolation, heapMb, userModule, tracing } = options;
-    this.loaded = new Promise((resolve, reject) => {
-      this.#settleLoad = { resolve, reject };
-    });
+    this.loaded = this.#loading.promise;
     const cell = isolation === "thread" ? new SharedCell() : undefined;
     const settings = { userModule, cell: cell?.buffer, tracing };
     const onBatch = (batch: readonly FromHost[]): void => batch.forEach((one) => this.#handle(one));
@@ -177,7 +174,7 @@ export class HostInstance {
   #handleHello(types: readonly HostedType[]): void {
     this.#stopStartTimer();
     this.#state = "ready";
-    this.#settleLoad?.resolve(types);
+    this.#loading.resolve(types);
     this.#grant();
     this.#heartbeat = setInterval(() => this.#sendHeartbeat(), this.#options.heartbeatMs);
     this.#listener.events.emit("changed");
@@ -185,7 +182,7 @@ export class HostInstance {
 
   #failLoad(error: UserModuleError): void {
     this.#stopStartTimer();
-    this.#settleLoad?.reject(error);
+    this.#loading.reject(error);
     this.#carrier.terminate();
   }
 
@@ -261,7 +258,7 @@ export class HostInstance {
       this.#listener.onBlocked(verdict.culprit, this.#blockReport.forMs);
     }
     const reason = `its handler host exited while loading it: ${verdict.description}`;
-    this.#settleLoad?.reject(new UserModuleError("failed_to_load", userModule, reason));
+    this.#loading.reject(new UserModuleError("failed_to_load", userModule, reason));
     this.attempts.hostExited((number) => verdict.results.get(number));
     this.#listener.onExit(verdict);
   }

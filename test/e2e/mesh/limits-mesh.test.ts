@@ -33,8 +33,7 @@ async function startWorker(options: Record<string, unknown>): Promise<void> {
 /** A worker whose tasks run until `release` is called. */
 async function holdingWorker(type: string) {
   const running: string[] = [];
-  let release = (): void => undefined;
-  const released = new Promise<void>((resolve) => (release = resolve));
+  const { promise: released, resolve: release } = Promise.withResolvers<void>();
   const handler = async ({ concurrencyKey = "" }) => {
     running.push(concurrencyKey);
     await released;
@@ -268,8 +267,7 @@ test("a removal that leaves a task behind names it, and keeps the tenant paused"
 });
 
 test("a removal lets a workflow run its undos, and succeeds afterward", async () => {
-  let release = (): void => undefined;
-  const released = new Promise<void>((resolve) => (release = resolve));
+  const { promise: released, resolve: release } = Promise.withResolvers<void>();
   const booking = async (_task: unknown, ctx: HandlerContext) => {
     await ctx.step("reserve", () => 1, { undo: () => released });
     await ctx.waitForEvent("never");

@@ -3,7 +3,6 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { createWorker } from "taskmesh/worker";
 import type { TaskView } from "../../support/mesh-http.js";
 import { startMesh, type TestMesh } from "../../support/start-mesh.js";
-import { deferred } from "../../support/worker/support.js";
 
 let mesh: TestMesh;
 
@@ -14,7 +13,7 @@ afterAll(() => mesh.close());
 
 test("a suspended run that wins a race against its wait stops its task", async () => {
   const type = "races";
-  const io = deferred<string>();
+  const io = Promise.withResolvers<string>();
   const worker = createWorker({
     nodes: mesh.addressOf("n1"),
     stopOnSignals: false,

@@ -6,7 +6,6 @@ import { ExternalWorkerProcess } from "../../support/external-worker.js";
 import { Journal } from "../../support/journal.js";
 import { MeshProcess } from "../../support/mesh-process.js";
 import { waitFor } from "../../support/wait-for.js";
-import { deferred } from "../../support/worker/support.js";
 
 const WAIT_LIMIT_MS = 90_000;
 
@@ -199,7 +198,11 @@ test.each(["timeout", "cancel"])(
     const queue = `ordered-${cause}`;
     await mesh.http.expectOk("PUT", `/queues/${queue}`, { perKey: { ordered: true } });
     const writes: unknown[] = [];
-    const [started, aborted, mayReturn] = [deferred(), deferred(), deferred()];
+    const [started, aborted, mayReturn] = [
+      Promise.withResolvers(),
+      Promise.withResolvers(),
+      Promise.withResolvers(),
+    ];
     const worker = createWorker({
       nodes,
       stopOnSignals: false,

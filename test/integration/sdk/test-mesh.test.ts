@@ -51,8 +51,7 @@ test.each(["replaced", "running"])(
   "no undo runs after a reset, with a %s worker",
   async (queue) => {
     const calls: string[] = [];
-    let release = (): void => undefined;
-    const released = new Promise<void>((resolve) => (release = resolve));
+    const { promise: released, resolve: release } = Promise.withResolvers<void>();
     const saga = workflow(async ({ data }, ctx) => {
       const call = async (step: string): Promise<void> => {
         calls.push(`${step}: ${String(data)}`);

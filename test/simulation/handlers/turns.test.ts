@@ -16,8 +16,8 @@ const one = (): number => 1;
 const byItself = { key: (item: string | number) => item };
 
 function gate(): { readonly opened: Promise<void>; readonly open: () => void } {
-  let open!: () => void;
-  return { opened: new Promise((resolve) => (open = resolve)), open };
+  const { promise: opened, resolve: open } = Promise.withResolvers<void>();
+  return { opened, open };
 }
 
 describe("a scope that awaits something other than ctx", () => {

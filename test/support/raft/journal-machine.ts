@@ -73,8 +73,7 @@ export class Journal implements StateMachine {
 
 /** Returns a promise and the function that resolves it. */
 export function gate(): { readonly closed: Promise<void>; readonly open: () => void } {
-  let open = (): void => undefined;
-  const closed = new Promise<void>((resolve) => (open = resolve));
+  const { promise: closed, resolve: open } = Promise.withResolvers<void>();
   return { closed, open };
 }
 

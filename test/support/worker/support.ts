@@ -95,15 +95,6 @@ export function assignmentOf(
   };
 }
 
-/** A promise and the function that settles it. */
-export function deferred<T>(): { readonly promise: Promise<T>; resolve(value: T): void } {
-  let settle: (value: T) => void = noop;
-  const promise = new Promise<T>((resolve) => {
-    settle = resolve;
-  });
-  return { promise, resolve: (value) => settle(value) };
-}
-
 /** Yields to the event loop a few times, so that pending callbacks run. */
 export async function turns(count = 3): Promise<void> {
   for (let turn = 0; turn < count; turn += 1) {

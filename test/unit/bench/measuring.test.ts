@@ -65,8 +65,7 @@ describe("statistics", () => {
 describe("an open loop", () => {
   test("starts every call on schedule, even while earlier calls are in flight", async () => {
     const dueTimesMs: number[] = [];
-    let release: (() => void) | undefined;
-    const released = new Promise<void>((resolve) => (release = resolve));
+    const { promise: released, resolve: release } = Promise.withResolvers<void>();
 
     const latenciesMs = await openLoop(1_000, 5, async (dueMs) => {
       dueTimesMs.push(dueMs);

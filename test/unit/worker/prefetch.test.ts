@@ -15,7 +15,6 @@ import {
   assignmentOf,
   type Harness,
   harnessWith,
-  deferred,
   registryOfUser,
   turns,
 } from "../../support/worker/support.js";
@@ -236,7 +235,7 @@ describe("tasks whose definitions are in Redis", () => {
   });
 
   test("are handed back if they were prefetched and Redis does not respond", async () => {
-    const handedBack = addAwaitingTasks(deferred().promise);
+    const handedBack = addAwaitingTasks(Promise.withResolvers().promise);
     await advance(PREFETCH_WAIT_MS);
     expect(handedBack).toEqual(["b", "cached"]);
   });

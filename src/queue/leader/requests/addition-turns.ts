@@ -49,8 +49,7 @@ export class AdditionTurns {
     const areAttemptsEnding = startedAtMs - turns.endedAtMs < maxWaitMs;
     if (!areAttemptsEnding || pending.isDrained(queue, now())) return () => undefined;
 
-    let resolve = (): void => undefined;
-    const over = new Promise<void>((settle) => (resolve = settle));
+    const { promise: over, resolve } = Promise.withResolvers<void>();
     const end = (): void => {
       if (turns.turn?.over === over) turns.turn = undefined;
       resolve();

@@ -250,8 +250,8 @@ export class Submissions {
   ): Promise<void> {
     const { resend } = call.request;
     const previous = call.proposed;
-    let markProposed = (): void => undefined;
-    call.proposed = new Promise((resolve) => (markProposed = resolve));
+    const { promise: proposed, resolve: markProposed } = Promise.withResolvers<void>();
+    call.proposed = proposed;
     const release = await start;
     try {
       const items = this.#defineAll(call, slice);
@@ -453,8 +453,7 @@ export class Submissions {
     whole?: WholeSubmit,
   ): { readonly proposed: Promise<CommitResult> } {
     const newItems: Omit<Item, "position">[] = [];
-    let settle: (outcome: Promise<CommitResult>) => void = () => undefined;
-    const committed = new Promise<CommitResult>((resolve) => (settle = resolve));
+    const { promise: committed, resolve: settle } = Promise.withResolvers<CommitResult>();
     // Avoid an unhandled rejection if no duplicate waits for this promise.
     committed.catch(() => undefined);
     for (const item of items) {

@@ -260,7 +260,7 @@ function nameClash({ label }: Effect): string {
 
 /** The returned function runs `code` in the asynchronous context of this call, which holds the caller's span. */
 function deferred(code: () => Promise<void>): () => Promise<void> {
-  let begin: () => void;
-  const done = new Promise<void>((resolve) => (begin = resolve)).then(code);
+  const { promise: begun, resolve: begin } = Promise.withResolvers<void>();
+  const done = begun.then(code);
   return () => (begin(), done);
 }

@@ -11,7 +11,6 @@ import { type Client, connect } from "../../../../src/sdk/client/index.js";
 import { createWorker } from "../../../../src/sdk/worker/index.js";
 import { plainEnvironment } from "../../../support/built-cli.js";
 import { MeshProcess } from "../../../support/mesh-process.js";
-import { deferred } from "../../../support/worker/support.js";
 import { PythonPackage } from "../python-package.js";
 
 const KINDS = ["native", "bullmq", "celery", "django"] as const;
@@ -264,7 +263,7 @@ test.for<[string, () => Promise<unknown>, string[]]>([
   ["global rate limit", () => queue.setGlobalRateLimit(1, HOUR_MS), ["pending", "running"]],
 ])("BullMQ's %s holds back only its own jobs", async ([, restrict, expected]) => {
   await restrict();
-  const held = deferred<string>();
+  const held = Promise.withResolvers<string>();
   await startNative("native", () => held.promise);
   onTestFinished(() => held.resolve(""));
   await add("native");

@@ -202,7 +202,7 @@ describe("on a mesh without tracing", () => {
   });
 
   test("a timeout ends the spans of a handler that never returns", async () => {
-    const { promise, resolve } = withResolvers();
+    const { promise, resolve } = Promise.withResolvers<void>();
     await startWorker({ hang: (_, ctx) => ctx.step("wait", () => promise) });
     onTestFinished(resolve);
 
@@ -326,9 +326,3 @@ test("a node's handlers can start spans with their own, newer copy of the API", 
     ]);
   }
 });
-
-function withResolvers(): { readonly promise: Promise<void>; readonly resolve: () => void } {
-  let resolve = (): void => undefined;
-  const promise = new Promise<void>((settle) => (resolve = settle));
-  return { promise, resolve };
-}

@@ -12,7 +12,6 @@ import {
   type WorkerOptions,
 } from "taskmesh/worker";
 import { waitFor } from "../../../support/wait-for.js";
-import { deferred } from "../../../support/worker/support.js";
 
 /** A batch that is not full does not start within a test. */
 const LONG_WAIT_MS = 60_000;
@@ -113,7 +112,7 @@ describe("filling", () => {
 
   test("a batch uses one of the slots that other types use", async () => {
     useType("slots");
-    const gate = deferred<undefined>();
+    const gate = Promise.withResolvers<undefined>();
     const handles = await submit(6);
     const handlers = { single: () => "ran" };
     await startWorker({ size: 3 }, () => gate.promise, { concurrency: 2, handlers });
@@ -256,7 +255,7 @@ describe("a task that waits for its batch", () => {
 test("a cancellation aborts its task, and the last one aborts the batch and frees the slot", async () => {
   useType("aborted");
   const handles = await submit(2);
-  const started = deferred<AbortSignal[]>();
+  const started = Promise.withResolvers<AbortSignal[]>();
   const hang: BatchHandler<number> = (tasks, { signal }) => {
     started.resolve([...tasks.map((one) => one.signal), signal]);
     return calls.length === 1 ? new Promise<never>(() => undefined) : undefined;

@@ -7,7 +7,6 @@ import type { Client } from "taskmesh/client";
 import { startTestMesh, type TestMesh } from "taskmesh/testing";
 import { type DeadTask, defineTasks, NonRetryableError, task } from "taskmesh/worker";
 import { waitFor } from "../../../support/wait-for.js";
-import { deferred } from "../../../support/worker/support.js";
 import handlers from "./context-handlers.mjs";
 
 const folder = mkdtempSync(path.join(tmpdir(), "taskmesh-context-"));
@@ -135,7 +134,7 @@ test("children get uses, onDead and onParentFailure, and failFast stops their pa
     page: task<string>({ uses: { pages: 2 }, onDead: "alert", onParentFailure: "cancel" }),
     alert: task<DeadTask>(),
   });
-  const alerted = deferred<DeadTask>();
+  const alerted = Promise.withResolvers<DeadTask>();
   let children: string[] = [];
   await mesh.startWorker({
     tasks,

@@ -77,8 +77,7 @@ describe("a stream", () => {
 
   test("sends no response if the caller cancelled while it was being computed", async () => {
     const stream = new ManualStream();
-    let respond: (message: number) => void = () => undefined;
-    const produced = new Promise<number>((resolve) => (respond = resolve));
+    const { promise: produced, resolve: respond } = Promise.withResolvers<number>();
     const handler = requestResponseHandler<number, number>(() => produced, new RecordingLog());
     handler(stream as unknown as ServerDuplexStream<number, number>);
     stream.emit("data", 1);

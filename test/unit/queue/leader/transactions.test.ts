@@ -15,8 +15,7 @@ afterEach(() => void vi.useRealTimers());
 /** A leader whose window is full until `openWindow` is called. */
 function busyLeader() {
   const proposed: number[] = [];
-  let openWindow = (): void => undefined;
-  const opened = new Promise<void>((resolve) => (openWindow = resolve));
+  const { promise: opened, resolve: openWindow } = Promise.withResolvers<void>();
   const transactions = new Transactions({
     now: () => 0,
     progress: { state: { kind: "in-sync" } },

@@ -10,7 +10,7 @@ import { StartPermit } from "../../../../src/worker/agent/start-permit.js";
 import { Attempt } from "../../../../src/worker/attempts/executor/attempt.js";
 import type { TaskHandler } from "../../../../src/worker/attempts/handler.js";
 import { hostHarness } from "../../../support/worker/host-harness.js";
-import { assignmentOf, harnessWith, deferred, turns } from "../../../support/worker/support.js";
+import { assignmentOf, harnessWith, turns } from "../../../support/worker/support.js";
 
 afterEach(() => {
   vi.useRealTimers();
@@ -30,7 +30,7 @@ test.each([
     const harness = await hostHarness(HANDLERS, { isolation });
     const { executor, host } = harness;
     await vi.waitFor(() => expect(host.hasFreeSlot).toBe(true));
-    const lapsed = deferred();
+    const lapsed = Promise.withResolvers();
     // The permit lapses after the executor has checked it, and before the host receives the attempt.
     const startSpy = vi.spyOn(Attempt.prototype, "start").mockImplementation(function (
       this: Attempt,
@@ -71,7 +71,7 @@ test("a worker with consistently slow round trips requests a longer permit, and 
 describe("a timeout in an ordered key", () => {
   async function timeOut() {
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
-    const returned = deferred();
+    const returned = Promise.withResolvers();
     const signals: AbortSignal[] = [];
     const stubborn: TaskHandler = (_, { signal }) => {
       signals.push(signal);

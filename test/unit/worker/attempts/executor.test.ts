@@ -10,7 +10,7 @@ import {
   type LogLine,
   MAX_LINE_LENGTH,
 } from "../../../../src/worker/attempts/log-line.js";
-import { assignmentOf, harnessWith, deferred, turns } from "../../../support/worker/support.js";
+import { assignmentOf, harnessWith, turns } from "../../../support/worker/support.js";
 
 const never = (): Promise<never> => new Promise<never>(() => undefined);
 
@@ -20,12 +20,12 @@ afterEach(() => {
 
 describe("Executor: slots", () => {
   test("runs at most one handler per slot, and queues the rest in order", async () => {
-    const gates = new Map<unknown, ReturnType<typeof deferred<string>>>();
+    const gates = new Map<unknown, ReturnType<typeof Promise.withResolvers<string>>>();
     const order: unknown[] = [];
     const { executor, reports } = harnessWith({
       gated: (task) => {
         order.push(task.id);
-        const gate = deferred<string>();
+        const gate = Promise.withResolvers<string>();
         gates.set(task.id, gate);
         return gate.promise;
       },
@@ -94,7 +94,7 @@ describe("Executor: aborts", () => {
     "aborts a handler with reason %s, and ignores its later result",
     async (reason) => {
       let seen: unknown;
-      const gate = deferred<string>();
+      const gate = Promise.withResolvers<string>();
       const { executor, reports } = harnessWith({
         h: (_task, { signal }) => {
           signal.addEventListener("abort", () => {
@@ -168,7 +168,7 @@ describe("Executor: timeouts", () => {
   test("fails an attempt that takes too long, aborts it, and ignores its late result", async () => {
     vi.useFakeTimers();
     let reason: unknown;
-    const gate = deferred<string>();
+    const gate = Promise.withResolvers<string>();
     const { executor, reports } = harnessWith({
       slow: (_task, { signal }) => {
         signal.addEventListener("abort", () => {
@@ -304,7 +304,7 @@ describe("Executor: handler log lines", () => {
 
 describe("Executor: stopping", () => {
   test("lets running handlers finish, and hands back waiting and new tasks", async () => {
-    const gate = deferred<string>();
+    const gate = Promise.withResolvers<string>();
     const { executor, reports } = harnessWith({ h: () => gate.promise }, { slots: 1 });
     executor.run(assignmentOf("h", { taskId: "running" }));
     await vi.waitFor(() => expect(executor.counts().running).toBe(1));
