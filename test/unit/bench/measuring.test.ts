@@ -69,7 +69,7 @@ describe("an open loop", () => {
 
     const latenciesMs = await openLoop(1_000, 5, async (dueMs) => {
       dueTimesMs.push(dueMs);
-      if (dueTimesMs.length === 5) release?.();
+      if (dueTimesMs.length === 5) release();
       await released;
     });
 
