@@ -170,10 +170,6 @@ async function listen(app: FastifyInstance, host: string, port: number): Promise
 
 /** Connections that are still busy after `graceMs` are closed forcibly. */
 async function closeWithin(app: FastifyInstance, graceMs: number): Promise<void> {
-  const forceCloseTimer = setTimeout(() => app.server.closeAllConnections(), graceMs);
-  try {
-    await app.close();
-  } finally {
-    clearTimeout(forceCloseTimer);
-  }
+  using _forceCloseTimer = setTimeout(() => app.server.closeAllConnections(), graceMs);
+  await app.close();
 }

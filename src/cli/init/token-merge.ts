@@ -103,7 +103,7 @@ export function mergeTokens(
 ): void {
   const file = path.join(admin, TOKENS_FILE);
   const base = readBase(admin);
-  const hasVersions = [...base.values()].some((one) => one !== LOGGED && one !== REVOKED);
+  const hasVersions = base.values().some((one) => one !== LOGGED && one !== REVOKED);
   if (!hasVersions && handedOut !== undefined && existsSync(handedOut))
     for (const token of readTokenFile(handedOut)) base.set(token.id, versionOf(token));
   if (mesh !== undefined) updateTokenFile(file, (own) => merged(own, mesh, base));
@@ -130,9 +130,9 @@ function merged(
     const current = byId.get(token.id);
     // If both sides have changed an entry, or the admin folder has deleted it, the admin folder wins.
     const isUnchangedHere = (current && versionOf(current)) === base.get(token.id);
-    const isNameTaken = [...byId.values()].some(
-      ({ id, name }) => name === token.name && id !== token.id,
-    );
+    const isNameTaken = byId
+      .values()
+      .some(({ id, name }) => name === token.name && id !== token.id);
     const isChangedThere = versionOf(token) !== base.get(token.id);
     if (isChangedThere && isUnchangedHere && !isNameTaken && !isMeshToken(token))
       byId.set(token.id, token);

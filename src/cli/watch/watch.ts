@@ -42,14 +42,13 @@ async function watchOnScreen(gateway: GatewayClient): Promise<void> {
   const queues = new QueueFeed(gateway, drawSoon);
   const screen = new FullScreen({ onResize: draw, onQuit: () => abortController.abort() });
   screen.open();
-  const clockTimer = setInterval(draw, CLOCK_TICK_MS);
+  using _clockTimer = setInterval(draw, CLOCK_TICK_MS);
   try {
     await Promise.race([
       Promise.all([overview.follow(abortController.signal), queues.follow(abortController.signal)]),
       new Promise((resolve) => abortController.signal.addEventListener("abort", resolve)),
     ]);
   } finally {
-    clearInterval(clockTimer);
     clearTimeout(drawTimer);
     screen.close();
   }

@@ -83,7 +83,7 @@ export async function readRedisFacts(redis: Redis): Promise<RedisFacts> {
     usedBytes: number("used_memory"),
     maxClients: number("maxclients"),
     loadedFraction: number("loading") === 1 ? number("loading_loaded_perc") / 100 : undefined,
-    hasKeys: [...info.keys()].some((name) => /^db\d+$/.test(name)),
+    hasKeys: info.keys().some((name) => /^db\d+$/.test(name)),
     isAofOn: number("aof_enabled") === 1,
     hasAofError: writeStatuses.includes("err"),
     isRewriting: number("aof_rewrite_in_progress") === 1,

@@ -110,19 +110,15 @@ export class ServerLog {
   }
 
   async #read(): Promise<void> {
-    const handle = await open(this.file, "r+").catch(ignoreMissing);
+    await using handle = await open(this.file, "r+").catch(ignoreMissing);
     if (handle === undefined) return;
-    try {
-      const { size } = await handle.stat();
-      // Another program has truncated the log.
-      if (size < this.#offset) this.#offset = 0;
-      // A log from a release that did not limit it can be huge.
-      this.#offset = Math.max(this.#offset, size - 2 * MAX_LOG_BYTES);
-      if (size > this.#offset) await this.#readLines(handle);
-      if (size >= MAX_LOG_BYTES) await this.#rotate(handle, size);
-    } finally {
-      await handle.close();
-    }
+    const { size } = await handle.stat();
+    // Another program has truncated the log.
+    if (size < this.#offset) this.#offset = 0;
+    // A log from a release that did not limit it can be huge.
+    this.#offset = Math.max(this.#offset, size - 2 * MAX_LOG_BYTES);
+    if (size > this.#offset) await this.#readLines(handle);
+    if (size >= MAX_LOG_BYTES) await this.#rotate(handle, size);
   }
 
   async #readLines(handle: FileHandle): Promise<void> {

@@ -1,7 +1,7 @@
 // Backs up a node's data directory while the node runs. The log is append-only and snapshots are written to new
 // files, so copying the log before the snapshots yields a state that the node once had on disk. Each copy is
 // verified by opening and reading it in full.
-import { copyFile, link, mkdir, mkdtemp, readdir, rm } from "node:fs/promises";
+import { copyFile, link, mkdir, mkdtempDisposable, readdir, rm } from "node:fs/promises";
 import path from "node:path";
 import { LogCorrupt, openRaftStorage, summarizeStorage, StateLost } from "../../raft/index.js";
 import { BACKUP_FORMAT, type BackupManifest, packBackup } from "./backup-file.js";
@@ -34,32 +34,30 @@ export interface BackupOptions {
 export async function backUp(options: BackupOptions): Promise<BackupManifest> {
   const { folder, file } = options;
   const outputDir = path.dirname(path.resolve(file));
-  const staging = await mkdtemp(path.join(outputDir, ".backup-")).catch((error: unknown) => {
-    throw rejectionFrom(error, `cannot write to ${outputDir}`);
-  });
-  try {
-    let failure: unknown;
-    for (let tries = 0; tries < MAX_TRIES; tries += 1) {
-      const copy = path.join(staging, String(tries));
-      try {
-        await copyFolder(folder, copy);
-        const manifest = await buildManifest(copy, options);
-        await packBackup(copy, file, manifest);
-        return manifest;
-      } catch (error) {
-        if (!isRetryable(error)) throw rejectionFrom(error, `${file} was not written`);
-        failure = error;
-      }
-      await rm(copy, { recursive: true, force: true });
+  await using staging = await mkdtempDisposable(path.join(outputDir, ".backup-")).catch(
+    (error: unknown) => {
+      throw rejectionFrom(error, `cannot write to ${outputDir}`);
+    },
+  );
+  let failure: unknown;
+  for (let tries = 0; tries < MAX_TRIES; tries += 1) {
+    const copy = path.join(staging.path, String(tries));
+    try {
+      await copyFolder(folder, copy);
+      const manifest = await buildManifest(copy, options);
+      await packBackup(copy, file, manifest);
+      return manifest;
+    } catch (error) {
+      if (!isRetryable(error)) throw rejectionFrom(error, `${file} was not written`);
+      failure = error;
     }
-    const reason = failure instanceof Error ? failure.message : String(failure);
-    throw new RecoveryRefused(
-      `could not make a readable copy of ${folder} in ${MAX_TRIES} attempts; last error: ${reason}`,
-      { cause: failure },
-    );
-  } finally {
-    await rm(staging, { recursive: true, force: true });
+    await rm(copy, { recursive: true, force: true });
   }
+  const reason = failure instanceof Error ? failure.message : String(failure);
+  throw new RecoveryRefused(
+    `could not make a readable copy of ${folder} in ${MAX_TRIES} attempts; last error: ${reason}`,
+    { cause: failure },
+  );
 }
 
 /**

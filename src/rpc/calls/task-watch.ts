@@ -141,7 +141,7 @@ export async function* streamFrom<T>(
   }
   signal.throwIfAborted();
   const call = open(peer);
-  // On Node.js 24, a connection that the node has dropped can stop keeping the process alive before its calls fail.
+  // A connection that the node has dropped can stop keeping the process alive before its calls fail.
   // The process must not exit before the keepalive notices.
   const hold = setInterval(() => undefined, HOLD_INTERVAL_MS);
   const cancel = (): void => {

@@ -65,7 +65,7 @@ export class ChunkOutbox {
 
   /** The task that fills the buffer loses its oldest chunks, and the others lose none. */
   #dropFromLargest(): void {
-    const largest = [...this.#unsent.values()].reduce((a, b) => (a.bytes >= b.bytes ? a : b));
+    const largest = this.#unsent.values().reduce((a, b) => (a.bytes >= b.bytes ? a : b));
     this.#shift(largest, Math.ceil(largest.chunks.length / 2), Infinity);
   }
 

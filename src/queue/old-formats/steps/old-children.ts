@@ -102,10 +102,9 @@ export class OldChildren {
   /** Only the handler's key links a replacement to the child with that key, so such a task cannot be converted. */
   #findReplaced(): void {
     const history = this.#history;
-    const newestAt = [...this.#submissions.values()].reduce(
-      (max, { firstAt }) => Math.max(max, firstAt),
-      -1,
-    );
+    const newestAt = this.#submissions
+      .values()
+      .reduce((max, { firstAt }) => Math.max(max, firstAt), -1);
     const cancelled = new Set<string>();
     for (const { subject, position } of [...history.ofType("undone"), ...history.ofType("ended")]) {
       const step = split(subject)[1];

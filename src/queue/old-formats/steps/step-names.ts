@@ -49,7 +49,7 @@ export class StepNames {
       return { kind: CallKind.UNDO, name: this.callOf(step).name };
     const isNested =
       this.#order.isNested(stored) ||
-      [...stored.matchAll(/\//g)].some(({ index }) => this.#outer.has(stored.slice(0, index)));
+      stored.matchAll(/\//g).some(({ index }) => this.#outer.has(stored.slice(0, index)));
     if (isNested)
       return {
         kind: CallKind.STEP,

@@ -388,7 +388,7 @@ export class NodeStream {
   async #moveToLeader(connection: Connection): Promise<void> {
     const { channel = credentials.createInsecure() } = this.#options;
     const leader = await findOtherLeader(connection.node, channel).catch(() => undefined);
-    const mayMove = [...this.#members].every((member) => member.mayMove());
+    const mayMove = this.#members.values().every((member) => member.mayMove());
     if (leader === undefined || this.#connection !== connection || !mayMove) return;
     void this.#disconnect()?.stream.end();
     this.#connect(leader);

@@ -34,7 +34,7 @@ export class WorkerGroup {
 
   add(member: StreamMember): void {
     const link =
-      [...this.#links].find(({ stream }) => stream.members.size < MAX_STREAM_WORKERS) ??
+      this.#links.values().find(({ stream }) => stream.members.size < MAX_STREAM_WORKERS) ??
       this.#createLink();
     this.#linkOf.set(member, link);
     link.stream.add(member);
@@ -71,7 +71,7 @@ export class WorkerGroup {
       dial: grpcDialer(this.#mesh.channel),
       monotonicMs: () => performance.now(),
       responseMs: () => stream.responseMs,
-      isNeeded: () => [...witnessed.values()].some((one) => one.isNeeded()),
+      isNeeded: () => witnessed.values().some((one) => one.isNeeded()),
       onEstablished: (workerIds) => {
         const established = new Set(workerIds);
         for (const one of witnessed.values())

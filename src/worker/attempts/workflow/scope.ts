@@ -113,7 +113,7 @@ export class Scope {
     const isTimed = ({ kind }: Operation): boolean =>
       kind === CallKind.SLEEP || kind === CallKind.EVENT;
     const isKnown = operation.recorded !== undefined || operation.kind === CallKind.EVENT;
-    return isKnown && isTimed(operation) && [...this.open].every(isTimed);
+    return isKnown && isTimed(operation) && this.open.values().every(isTimed);
   }
 
   /** Stops the task if the numbers of a repeated name could differ from those of another run. */

@@ -152,7 +152,7 @@ export class Patch extends Operation {
     const isPassed =
       run.rollback !== undefined ||
       scope.isBeforePosition ||
-      [...scope.open].some(({ kind, name }) => hasOutcome(run.ledger.find(kind, name)));
+      scope.open.values().some(({ kind, name }) => hasOutcome(run.ledger.find(kind, name)));
     if (!isPassed && run.isActive) this.start();
     return !isPassed;
   }
