@@ -185,7 +185,7 @@ describe("an unprivileged user behind a proxy", { timeout: TIMEOUT_MS }, () => {
     addTarballUrls(path.join(user.home, "tools"));
     await project.run("cd ~/tools && npm ci --ignore-scripts");
     await project.run(
-      `echo {} > package.json && ~/tools/node_modules/.bin/pnpm add --registry "$npm_config_registry" ${tarball}`,
+      `echo {} > package.json && ~/tools/node_modules/.bin/pnpm add --ignore-scripts --registry "$npm_config_registry" ${tarball}`,
     );
 
     await expectWorkingMesh(project);
