@@ -19,7 +19,7 @@ beforeAll(async () => {
 afterAll(() => mesh.close());
 
 test.for([["bun"], ["deno", "run", "--allow-all", "--no-lock"]] as const)(
-  "%s runs a worker, but not a node",
+  "%s runs a worker and a command, but not a node",
   { timeout: 90_000 },
   async ([runtime, ...flags], { skip }) => {
     if (!(await runProgram(runtime, ["--version"])).ok) skip(`${runtime} is not installed`);
@@ -45,6 +45,7 @@ test.for([["bun"], ["deno", "run", "--allow-all", "--no-lock"]] as const)(
       race: ["step", "revived", "step", "revived"],
       marked: expect.stringContaining('the name "after" is repeated') as unknown,
     });
+    expect((await run(COMMAND, "--help")).stdout).toContain("Usage: taskmesh");
     expect((await run(COMMAND, "up", "--temporary")).stderr).toContain("nodes need Node.js");
   },
 );
