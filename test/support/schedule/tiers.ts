@@ -15,21 +15,25 @@ export const GATE = [
     "sdk/bullmq/backend",
     "sdk/bullmq/entry-counts",
     "sdk/bullmq/many-workers",
-    "sdk/bullmq/processes",
     "sdk/bullmq/version5/",
     "languages/python.test",
     "languages/celery-basics",
-    "languages/shared-queue/",
-    "conformance/sdks",
     "conformance/workflows.test",
     "compatibility/previous-release",
     "compatibility/rolling-upgrade",
     "process/leader-crash",
-    "process/node-failures",
-    "docs/tutorial",
-    "deploy/servers/growth",
   ),
 ];
+
+/** These would take the gate over its budget. */
+const LONG_MESH_TESTS = [
+  ...["draining", "fitness", "growing", "new-members", "old-steps", "queue-names"],
+  ...["remembered-types", "retained", "statistics", "tls", "token-changes"],
+  ...["partitions/changes", "partitions/single-links", "partitions/stable-leadership"],
+  ...["redis/cluster", "redis/drain", "redis/failover", "redis/memory", "redis/partial-scripts"],
+].map((name) => `test/e2e/mesh/${name}`);
+
+const isInGate = (file: string): boolean => matches(file, GATE) && !matches(file, LONG_MESH_TESTS);
 
 const PROTOCOL = ["proto/", ...src("contract/", "wire/", "rpc/")];
 const SERVER = [...PROTOCOL, ...src("node/", "queue/", "raft/", "platform/", "security/", "lock/")];
@@ -38,6 +42,7 @@ const PYTHON = "clients/python/";
 
 /** The tests outside the gate, and the sources that each group exists to check. */
 export const LONG_GROUPS: Readonly<Record<string, { tests: string[]; sources: string[] }>> = {
+  mesh: { tests: LONG_MESH_TESTS, sources: [...SERVER, ...SDK, "src/gateway/"] },
   bullmq: {
     tests: e2e("sdk/bullmq/"),
     sources: [...SDK, ...src("sdk/bullmq/", "queue/", "migration/")],
@@ -140,7 +145,7 @@ export const TEST_FILES = readdirSync(path.join(ROOT, "test"), {
 /** @param tier undefined for every file */
 export function filesOfTier(tier: string | undefined): string[] {
   if (tier === undefined) return TEST_FILES;
-  if (tier === "gate") return TEST_FILES.filter((file) => matches(file, GATE));
+  if (tier === "gate") return TEST_FILES.filter(isInGate);
   if (tier === "affected") return affectedBy(changedSince(process.env["SINCE"] ?? defaultBase()));
   throw new Error(`TASKMESH_TEST_TIER must be "gate" or "affected", not "${tier}"`);
 }
@@ -156,7 +161,7 @@ export function affectedBy(changed: readonly string[]): string[] {
     .flatMap(({ tests }) => tests);
   return TEST_FILES.filter(
     (file) =>
-      !matches(file, GATE) &&
+      !isInGate(file) &&
       (matches(file, touched) || harnessOf(file).some((used) => changed.includes(used))),
   );
 }

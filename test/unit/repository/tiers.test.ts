@@ -20,9 +20,9 @@ const testPaths = [...GATE, ...groups.flatMap(({ tests }) => tests)];
 const sourcePaths = groups.flatMap(({ sources }) => sources);
 const sum = (numbers: number[]): number => numbers.reduce((total, one) => total + one, 0);
 
-test("the gate needs at most 3,300 CPU-seconds", () => {
+test("the gate needs at most 2,100 CPU-seconds", () => {
   const seconds = filesOfTier("gate").map((file) => timesOf(path.join(ROOT, file))[0]);
-  expect(STATIC_CHECKS_CPU_SECONDS + sum(seconds)).toBeLessThanOrEqual(3_300);
+  expect(STATIC_CHECKS_CPU_SECONDS + sum(seconds)).toBeLessThanOrEqual(2_100);
 });
 
 test("shards contain every file once, in any order of discovery, and have similar times", () => {
@@ -57,7 +57,8 @@ test.each([
   ["test/e2e/compatibility/handlers.py", ["compatibility"]],
   ["test/e2e/fuzz/fuzz.test.ts", ["fuzz"]],
   ["test/support/throttle.ts", ["deploy", "process"]],
-  ["test/e2e/mesh/tls-mesh.test.ts", []],
+  ["test/e2e/mesh/jobs-mesh.test.ts", []],
+  ["test/e2e/mesh/tls-mesh.test.ts", ["mesh"]],
 ])("a change to %s runs long tests in %j", (file, folders) => {
   expect(new Set(affectedBy([file]).map((one) => one.split("/")[2]))).toEqual(new Set(folders));
 });
