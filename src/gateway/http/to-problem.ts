@@ -57,8 +57,8 @@ function fromFramework(
   }
   const [status, detail] = MALFORMED.get(code) ?? [statusCode, message];
   if (status < 400 || status >= 500) return undefined;
-  // Errors for static file paths have only a status.
-  return typeof code === "string"
+  // An error for the path of a static file has this code, or only a status.
+  return typeof code === "string" && code !== "FST_STATIC_FORBIDDEN_PATH"
     ? new HttpProblem(status, "malformed_request", detail)
     : new HttpProblem(404, "unknown_route", "there is no such file");
 }
