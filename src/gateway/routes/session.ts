@@ -61,8 +61,6 @@ export const sessionSection = {
     logOut: {
       summary: "Log out of the dashboard",
       description: "Ends the session on every gateway, and removes its cookie.",
-      errors: ["no_leader"],
-      local: true,
       response: ({ session }) => session,
       handle: "manual",
     },

@@ -124,7 +124,8 @@ function outsideScope(untracked: () => WriterScope[], onRejected: () => void): W
   };
 }
 
-const SHARED = Symbol.for("taskmesh.writerTracker");
+/** Raise the number when the interface of the tracker changes. */
+const SHARED = Symbol.for("taskmesh.writerTracker.2");
 const globals = globalThis as { [SHARED]?: WriterTracker };
 /** A handler and the client that it imports can come from different copies of the package. */
 export const writerTracker = (globals[SHARED] ??= new WriterTracker());

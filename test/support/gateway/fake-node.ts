@@ -206,6 +206,7 @@ export class FakeNode {
         this.statistics.push(request);
         return statisticsOf(request);
       }),
+      revokeToken: unary(() => ({ unconfirmed: [] })),
       listWorkers: unary(() => {
         this.#assertLeader();
         const workers = this.members.map(({ id, address }) => this.#worker(id, address));

@@ -376,7 +376,7 @@ describe("version 6", () => {
     event("m", { value: String(n), eventId });
   const slots = async (): Promise<string[]> =>
     (await stepsOf("a"))
-      .filter(({ kind }) => kind === StepKind.EVENT)
+      .filter(({ kind }) => kind === STEP_KIND.WAIT)
       .map(({ name, value = "" }) => `${name}=${value}`);
 
   beforeEach(async () => {
