@@ -11,7 +11,7 @@ from taskmesh.django import app, shared_task, task
 from taskmesh.testing import capture
 
 if TYPE_CHECKING:
-    from fractions import Fraction
+    from stubs_only import Fraction
 
 DAY = date(2026, 1, 2)
 

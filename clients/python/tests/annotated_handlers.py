@@ -11,9 +11,10 @@ from pydantic import BaseModel
 from taskmesh import App, BatchItem, Step, current_task
 
 if TYPE_CHECKING:
-    import fractions
-    from fractions import Fraction
     from uuid import UUID
+
+    import stubs_only
+    from stubs_only import Fraction
 
 app = App()
 undone: list[Order] = []
@@ -36,7 +37,7 @@ def echo(
     partly_quoted: list["Order"] | None = None,  # noqa: UP037
     id: UUID | None = None,
     share: Fraction | None = None,
-    pair: tuple[Order, fractions.Fraction] | None = None,
+    pair: tuple[Order, stubs_only.Fraction] | None = None,
     parcel: Parcel | None = None,
     row: Row | Order | None = None,
     line: Line | None = None,

@@ -18,7 +18,7 @@ from taskmesh.steps.step_values import step_result, stored_error
 from taskmesh.testing import FakeContext, eager
 
 if TYPE_CHECKING:
-    from fractions import Fraction
+    from stubs_only import Fraction
 
 DAY, ID = date(2026, 1, 2), UUID(int=7)
 PLAIN_ORDER = {"day": "2026-01-02"}
@@ -218,3 +218,53 @@ def test_a_replay_imports_no_other_module(write_module: Write) -> None:
         step_result(json.dumps({"$python": {"$unrelated:Order": PLAIN_ORDER}}), Any)
 
     assert "unrelated" not in sys.modules
+
+
+def test_guarded_imports_of_the_standard_library_and_taskmesh_are_known(
+    load: Callable[[str], Any],
+) -> None:
+    program = load("""
+import typing
+from taskmesh import App
+
+if typing.TYPE_CHECKING:
+    import datetime, uuid as ids
+    from datetime import date as Day
+    from typing import Optional
+    from taskmesh import BatchItem
+
+app = App()
+
+@app.task
+def describe(day: datetime.date, other: Optional[Day], id: ids.UUID) -> list[str]:
+    return [type(one).__name__ for one in (day, other, id)]
+
+@app.batch(size=2)
+def years(items: list[BatchItem[Day]]) -> list[int]:
+    return [item.data.year for item in items]
+""")
+    with eager(program.app):
+        assert program.describe.submit(DAY, DAY, ID).result() == ["date", "date", "UUID"]
+        assert program.years.submit(DAY).result() == 2026
+
+
+def test_a_guarded_import_of_the_application_is_neither_run_nor_guessed(
+    load: Callable[[str], Any], write_module: Write
+) -> None:
+    write_module("routes", "class Path: ...")
+    program = load("""
+from typing import TYPE_CHECKING
+from taskmesh import App
+
+if TYPE_CHECKING:
+    from routes import Path
+
+app = App()
+
+@app.task
+def kind_of(path: Path) -> str:
+    return type(path).__name__
+""")
+    with eager(program.app):
+        assert program.kind_of.submit("a/b").result() == "str"
+    assert "routes" not in sys.modules

@@ -25,7 +25,7 @@ from taskmesh.client.options import submission_of
 from taskmesh.values import json_of, restore
 
 if TYPE_CHECKING:
-    from fractions import Fraction
+    from stubs_only import Fraction
 
 ID = UUID(int=7)
 BIG = 2**63 - 1

@@ -174,7 +174,10 @@ def _type_change(sent: Any, restored: Any, path: str) -> Change:
     if restored is None:
         return _value_change(path)
     name = type(sent).__name__
-    remedy = f"convert it first, or annotate it as {name} in the task's signature, without a union"
+    remedy = (
+        f"convert it first, or annotate it as {name} in the task's signature, without a union, "
+        "and import it at module level"
+    )
     if fields_of(restored) is not None:
         remedy = f"annotate it as {name}; in a union, give each class a distinct Literal field"
     message = f"{path} would change from {name} to {type(restored).__name__}; {remedy}"

@@ -5,32 +5,22 @@ checkers. So none is evaluated when a task is declared, and an unknown name affe
 that it describes.
 """
 
+import ast
 import functools
 import inspect
 import logging
 import sys
 import typing
 from annotationlib import Format, ForwardRef, call_evaluate_function, get_annotations
-from collections import abc, deque
+from collections import abc
 from contextlib import suppress
-from datetime import date, datetime, time, timedelta
-from decimal import Decimal
-from pathlib import Path
 from types import FunctionType, MethodType, SimpleNamespace
 from typing import Any, get_args, get_origin
-from uuid import UUID
 
 logger = logging.getLogger("taskmesh")
 
-#: Linters move these imports under `if TYPE_CHECKING`, where annotations cannot find them.
-COMMON_NAMES = {
-    kind.__name__: kind
-    for kind in (
-        *(UUID, Decimal, Path, datetime, date, time, timedelta, deque),
-        *(abc.Mapping, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable),
-        *(abc.Set, abc.MutableSet),
-    )
-}
+#: Importing from these runs no code of the application, so it is safe where only a type checker would.
+HARMLESS_PACKAGES = sys.stdlib_module_names | {"taskmesh"}
 
 
 def signature_of(function: Any, follow_wrapped: bool = True) -> inspect.Signature:
@@ -120,6 +110,33 @@ def _names_in(module: str) -> dict[str, Any]:
     return getattr(sys.modules.get(module), "__dict__", {})
 
 
+@functools.lru_cache(maxsize=1024)
+def _guarded_imports(module: Any) -> dict[str, Any]:
+    """The harmless imports that a linter has moved under the module's `if TYPE_CHECKING`."""
+    try:
+        statements = ast.parse(inspect.getsource(module)).body
+    except OSError, SyntaxError, TypeError:
+        return {}
+    names: dict[str, Any] = {}
+    for guard in statements:
+        if isinstance(guard, ast.If) and ast.unparse(guard.test).endswith("TYPE_CHECKING"):
+            for statement in filter(_is_harmless_import, guard.body):
+                with suppress(ImportError):
+                    exec(ast.unparse(statement), {}, names)  # noqa: S102
+    return names
+
+
+def _is_harmless_import(statement: ast.stmt) -> bool:
+    match statement:
+        case ast.Import(names=aliases):
+            modules = [alias.name for alias in aliases]
+        case ast.ImportFrom(module=str(module), level=0):
+            modules = [module]
+        case _:
+            return False
+    return all(module.partition(".")[0] in HARMLESS_PACKAGES for module in modules)
+
+
 def _resolve(
     annotation: Any, owner: Any, names: dict[str, Any], nested: abc.Mapping[str, Any] = frozendict()
 ) -> Any:
@@ -135,7 +152,8 @@ def _resolve(
     carrier = SimpleNamespace(
         __annotations__={"value": annotation}, __type_params__=getattr(owner, "__type_params__", ())
     )
-    others = {name: one for name, one in {**COMMON_NAMES, **nested}.items() if name not in names}
+    guarded = _guarded_imports(sys.modules.get(names.get("__name__", "")))
+    others = {name: one for name, one in {**guarded, **nested}.items() if name not in names}
     try:
         return typing.get_type_hints(carrier, names, others)["value"]
     except Exception as error:
