@@ -74,7 +74,7 @@ describe.skipIf(!hasHistory)("with the git history", { timeout: 2 * BUILD_TIMEOU
     const convertible = await suspend("pipelines");
     expect(await check()).toMatchObject({
       code: 0,
-      stdout: "checked 1 task with steps: all can be converted\n",
+      stdout: "checked 1 task with steps of 0.6.0 or earlier: all can be converted\n",
     });
     const ids = await Promise.all([1, 2, 3].map(() => suspend("timer_wins")));
     const [stopped = "", repeated = "", cancelled = ""] = ids;

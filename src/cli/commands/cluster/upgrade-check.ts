@@ -32,7 +32,7 @@ async function upgradeCheck(options: NodeOptions): Promise<void> {
     ...task,
     status: TaskStatus[task.status].toLowerCase(),
   }));
-  const checked = `${pluralize(found.checked, "task")} with steps`;
+  const checked = `${pluralize(found.checked, "task")} with steps of 0.6.0 or earlier`;
   printOutput(options, { checked: found.checked, tasks }, () =>
     tasks.length === 0
       ? [`checked ${checked}: all can be converted`]
