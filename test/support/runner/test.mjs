@@ -51,7 +51,7 @@ const CHECKS = [
   },
   {
     name: "import directions",
-    script: "node_modules/dependency-cruiser/bin/dependency-cruise.mjs",
+    script: "node_modules/dependency-cruiser/bin/dependency-cruiser.mjs",
     args: ["--config", ".dependency-cruiser.cjs", "--output-type", "err", "src"],
   },
   { name: "unused code", script: "node_modules/knip/bin/knip.js", args: ["--no-progress"] },
