@@ -51,6 +51,8 @@ const ISOLATED = [
 const ALONE: Record<string, string[]> = {
   // It limits its mesh to a share of the CPU time, which other files would reduce further.
   "test/e2e/process/overload.test.ts": [],
+  // Its held calls must outlast twenty rounds of others.
+  "test/e2e/sdk/client/redis-budget.test.ts": [],
   // Three whole machines need both cores at times, and would starve the mesh of another file.
   "test/e2e/deploy/servers/growth.test.ts": [],
   "test/e2e/compatibility/application-upgrade.test.ts": [],

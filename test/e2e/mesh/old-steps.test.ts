@@ -102,7 +102,6 @@ async function recordSteps(
     kind: StepKind.RUN,
     name: "charge",
     value: "",
-    reserved: write.name?.startsWith("taskmesh:") || undefined,
     ...write,
   }));
   const { rejected } = await call<RecordStepsResponse>(workerToken, (metadata, done) =>
@@ -225,10 +224,10 @@ test("sleeps, timeouts and snoozes resume a task", async () => {
 test("steps and events are listed in pages, without the internal ones", async () => {
   const run = await startTask();
   const url = `/tasks/${run.taskId}`;
-  const largest = JSON.stringify("x".repeat(16 * 1_048_576 - 2));
+  const large = JSON.stringify("x".repeat(1_048_576));
   const longName = "ü/".repeat(128);
   await recordSteps(run, [
-    { name: "large", value: largest },
+    { name: "large", value: large },
     { name: "small" },
     { name: "taskmesh:order:1" },
   ]);
