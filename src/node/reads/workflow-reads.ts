@@ -164,9 +164,7 @@ export class NodeWorkflowReads implements WorkflowReads {
   }
 
   async #marks(id: string, fence: number): Promise<ListTaskStepsResponse> {
-    const stored = await readMarks(this.#parts.reader, id);
-    if (stored?.state.status !== TaskStatus.RUNNING || stored.state.fence !== fence)
-      throw attemptFinishedError(id, fence);
+    const stored = requireAttempt(await readMarks(this.#parts.reader, id), id, fence);
     // The caller would otherwise repeat them.
     const rule = "must be 0 for a task with steps: upgrade the worker, or call SyncWorkflow";
     requireThat(!stored.hasSteps, "fence", rule);
@@ -183,10 +181,7 @@ export class NodeWorkflowReads implements WorkflowReads {
     { id, fence }: { id: string; fence: number },
     length?: number,
   ): Promise<StoredJournal> {
-    const stored = await this.#parts.reader.getJournal(id, length);
-    if (stored?.state.status !== TaskStatus.RUNNING || stored.state.fence !== fence)
-      throw attemptFinishedError(id, fence);
-    return stored;
+    return requireAttempt(await this.#parts.reader.getJournal(id, length), id, fence);
   }
 
   /** Cancels or retries the invoked children that need it, and finds the one that stops the task. */
@@ -281,6 +276,17 @@ export class NodeWorkflowReads implements WorkflowReads {
     }
     return page;
   }
+}
+
+/** @throws QueueError "already_ended" unless the task is running under this fence */
+function requireAttempt<Stored extends Pick<StoredJournal, "state">>(
+  stored: Stored | undefined,
+  id: string,
+  fence: number,
+): Stored {
+  if (stored?.state.status !== TaskStatus.RUNNING || stored.state.fence !== fence)
+    throw attemptFinishedError(id, fence);
+  return stored;
 }
 
 function isCall(item: Item): item is Call {
