@@ -1,6 +1,6 @@
 // The `npm test` command. It runs any missing setup, the static checks and the tests. All checks run even
 // if one fails, and the last line is a summary.
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { globSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { constants, setPriority, tmpdir } from "node:os";
 import { join } from "node:path";
 import { runTool } from "../../../src/bootstrap/run-tool.mjs";
@@ -59,8 +59,11 @@ const CHECKS = [
   { name: "wire format", script: BUF, args: ["lint"] },
 ];
 
-/** What plain `npm test` runs. */
-const QUICK_TESTS = ["test/unit", "test/simulation", "test/integration/mesh"];
+/** What plain `npm test` runs. The queue's simulation would take it over five minutes. */
+const QUICK_TESTS = [
+  ...["test/unit", "test/integration/mesh"],
+  ...globSync("test/simulation/*", { cwd: packageRoot, exclude: ["test/simulation/queue"] }),
+];
 
 /** The number of cores of the smallest supported machine. */
 const CHECK_CONCURRENCY = 2;
