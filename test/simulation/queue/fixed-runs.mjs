@@ -1,4 +1,4 @@
-// The runs of `npm test`. `npm run mutate:queue` judges the planted bugs with the same ones.
+// The runs of the gate. `npm run mutate:queue` judges the planted bugs with the same ones.
 
 /** If a change of the workload or the leader leaves a feature or branch unreached, add a seed that reaches it. */
 export const SEEDS = [
