@@ -20,6 +20,8 @@ from taskmesh.transport.http2 import MAX_STREAM_ID, PING_TIMEOUT_MESSAGE, Downlo
 
 WAIT_SECONDS = 30
 BYTES_PER_SECOND = 128_000
+#: The clients of other tests redial closed ports of 127.0.0.1, and a link could be given one.
+LINK_HOST = "127.0.0.7"
 #: It takes longer than a ping, an attempt and the timeout of the tests below.
 LARGE = "x" * 4 * BYTES_PER_SECOND
 
@@ -52,8 +54,8 @@ async def slow_link(target: str) -> AsyncIterator[tuple[str, list[object]]]:
         with suppress(asyncio.CancelledError):
             await asyncio.gather(copy(reader, to_node), copy(from_node, writer))
 
-    with closing(await asyncio.start_server(relay, "127.0.0.1", 0)) as server:
-        yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}", connections
+    with closing(await asyncio.start_server(relay, LINK_HOST, 0)) as server:
+        yield f"{LINK_HOST}:{server.sockets[0].getsockname()[1]}", connections
 
 
 def test_only_an_explicit_timeout_interrupts_a_slow_transfer(

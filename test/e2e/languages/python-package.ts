@@ -133,5 +133,7 @@ function wheels(): string[] {
 
 async function expectSuccess(program: string, ...args: string[]): Promise<void> {
   const { ok, output } = await runProgram(program, args);
-  expect(ok, output).toBe(true);
+  // The summary of a run shows only the start of this message.
+  const failures = output.match(/^(?:E {3}|FAILED ).*\n/gm) ?? [];
+  expect(ok, failures.slice(-1).concat(failures.slice(0, 3), output).join("")).toBe(true);
 }
