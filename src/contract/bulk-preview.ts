@@ -9,6 +9,7 @@ export const SKIP_TEXTS = {
   "rolling-back": "already rolling back",
   superseded: "replaced by a later task",
   "key-held": "another task has the same unique key",
+  "limit-deleted": "uses a named limit that was deleted",
   "parent-rolled-back": "only the parent, which has rolled back, can be retried",
   "seen-failure": "later steps have seen the failure, so it needs a retry from a step",
   "child-stopped": "stopped with a child, which must be retried or resolved instead",

@@ -180,7 +180,7 @@ export const RPCS = {
   whyTask: {
     route: "GET /tasks/:id/why",
     right: "read",
-    scope: "task",
+    scope: "custom",
     runsOn: "leader",
     requiresId: true,
     tryMs: SLOW_ATTEMPT_TIMEOUT_MS,
@@ -376,7 +376,7 @@ export const RPCS = {
   },
   listTokens: { right: "admin", scope: "none", runsOn: "leader", tryMs: SLOW_ATTEMPT_TIMEOUT_MS },
   followTokens: { right: "admin", scope: "none", runsOn: "leader", tryMs: SLOW_ATTEMPT_TIMEOUT_MS },
-  watchCluster: { right: "read", scope: "none", runsOn: "any" },
+  watchCluster: { right: "read", scope: "custom", runsOn: "any" },
   watchNode: { right: "read", scope: "none", runsOn: "any" },
 
   listLinks: { route: "GET /chaos/links", right: "read", scope: "none", runsOn: "any" },

@@ -2,6 +2,7 @@
 import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest } from "fastify";
 import { logField, type Logger } from "../platform/telemetry/logger.js";
 import { type ResponseBudget, limitResponses } from "./http/response-budget.js";
+import { StreamBudget } from "./http/stream-budget.js";
 import { discardUnreadBodies } from "./http/unread-body.js";
 import { limitBodies } from "./http/body-budget.js";
 import { authorizeRequests, SessionCookie } from "./http/request-auth.js";
@@ -42,7 +43,10 @@ import { webPageCheck } from "../security/access/web-pages.js";
 /** How often to check for incomplete requests that have timed out. Node.js's default is 30 s. */
 const REQUEST_CHECK_INTERVAL_MS = 1_000;
 
-export interface ServerOptions extends Omit<RouteContext, "meshOf" | "machine" | "localCalls"> {
+export interface ServerOptions extends Omit<
+  RouteContext,
+  "meshOf" | "machine" | "localCalls" | "streamBudget"
+> {
   readonly logger: Logger;
   readonly limits?: Partial<ServerLimits>;
 }
@@ -128,7 +132,9 @@ export function buildServer(options: ServerOptions): FastifyInstance {
   const metricsText = measureRequests(app, () => certificates?.expiresAtMs);
   const machine = machineReadinessOf(options);
   const localCalls = new IdempotentCalls();
-  const context = { ...options, meshOf: createMeshResolver(mesh), machine, localCalls };
+  const streamBudget = new StreamBudget(maxBytes, limits.stallMs);
+  const meshOf = createMeshResolver(mesh);
+  const context = { ...options, meshOf, machine, localCalls, streamBudget };
   dashboardRoutes(app, methods);
   sessionRoutes(app, { tokens: access?.tokens, mesh, cookie, lifetimeMs: config.access.sessionMs });
   for (const name of Object.keys(ENDPOINTS) as RoutedName[]) {

@@ -136,6 +136,8 @@ export function defineTask(
     debounce,
     retention: checkedRetention(request.retention),
     keyScope: checkedKeyScope(request, defaults),
+    exclusiveKeys: hasExclusiveKeys(request) || undefined,
+    sourceKeys: undefined,
     edited: undefined,
     queueRetention: undefined,
     countedByQueue: undefined,
@@ -228,6 +230,12 @@ export function checkedRetention<Rule extends TaskRetention>(
 
 function checkDuration(field: string, ms: number): void {
   requireThat(ms >= 0 && ms <= LIMITS.aheadMs, field, `must be 0 to ${LIMITS.aheadMs} (ten years)`);
+}
+
+function hasExclusiveKeys(request: SubmitTaskRequest): boolean {
+  const { uniqueKey, idempotencyKey, debounce, keyScope } = request;
+  const hasKey = uniqueKey !== "" || idempotencyKey !== "" || debounce !== undefined;
+  return hasKey && keyScope !== KeyScope.MESH && keyScope !== KeyScope.QUEUE;
 }
 
 /** Returns undefined for mesh scope. */

@@ -105,6 +105,7 @@ export const LIMIT_LIMITS = {
   blockMs: DAY_MS,
   /** Each key counts once for every queue in which it has settings, and once for those of all queues. */
   keySettings: 500_000,
+  /** Single queues in which a key has a concurrency, rate or weight. */
   queuesPerKey: 100,
 } as const;
 

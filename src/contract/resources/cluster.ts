@@ -52,7 +52,7 @@ const address = text.example("127.0.0.1:50051");
 
 const BLOCKING_TYPE = table<BlockingType>()({ type: text, count, longestMs: count });
 
-export const WORKER = table<wire.Worker>()({
+export const WORKER = table<wire.Worker, "homeQueues">()({
   id: nodeId,
   address,
   concurrency: count.example(20),
@@ -107,7 +107,7 @@ const LOG_TIME = table<wire.LogTime, "reasons">()({
   refusedJumps: count,
 }).nullable();
 
-export const DEPARTED_WORKER = table<WorkerRecord, "availableAtMs">()({
+export const DEPARTED_WORKER = table<WorkerRecord, "availableAtMs" | "homeQueues">()({
   id: text.example("worker~2780a727"),
   host: text.example("box"),
   pid: count.example(4711),

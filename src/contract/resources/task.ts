@@ -84,6 +84,8 @@ const TERMINAL_STATUSES: readonly TaskStatus[] = [
   TaskStatus.CANCELLED,
 ];
 
+export const UNFINISHED_STATUSES = [TaskStatus.SCHEDULED, TaskStatus.PENDING, TaskStatus.RUNNING];
+
 /** Whether the status is terminal. Only a retry changes it. */
 export function isTerminal(status: TaskStatus): boolean {
   return TERMINAL_STATUSES.includes(status);
@@ -422,7 +424,7 @@ type NotSchedulable =
 /** The task that a schedule submits. */
 export const TASK_TEMPLATE = table<
   TaskDefinition,
-  SetPerOccurrence | NotSchedulable | "alert" | "alertFor"
+  SetPerOccurrence | NotSchedulable | "alert" | "alertFor" | "exclusiveKeys" | "sourceKeys"
 >()({
   type: text.example("process"),
   data: payload.example("report").from((task) => payloadText(task.data)),

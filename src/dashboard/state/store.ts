@@ -116,8 +116,8 @@ const REOPEN_MS = 2_000;
 function openFeed(lastId: string): void {
   const since = lastId === "" ? "" : `?since=${encodeURIComponent(lastId)}`;
   const source = new EventSource(`overview${since}`);
-  source.addEventListener("open", () => (isConnected.value = true));
   source.addEventListener("frame", (event: MessageEvent<string>) => {
+    isConnected.value = true;
     lastId = event.lastEventId;
     receiveFrame(JSON.parse(event.data) as Frame, event.data.length);
   });

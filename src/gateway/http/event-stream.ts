@@ -1,61 +1,19 @@
-// Formats server-sent events: one frame per change, with IDs from which a client can resume. See WHATWG HTML,
-// "Server-sent events".
-import { once } from "node:events";
+// Responses that are streams of server-sent events. A client that does not read is disconnected, and resumes at its
+// last event ID.
 import type { ServerResponse } from "node:http";
-import type { WatchClusterResponse } from "../../gen/mesh/v1/cluster_service.js";
-import type { EndedAttempt, WatchTasksResponse } from "../../gen/mesh/v1/task_service.js";
-import type { WatchPosition, WatchStep } from "../../rpc/calls/task-watch.js";
-import { outcomeName, statusName } from "../../contract/resources/task.js";
-import { CLUSTER_EVENT } from "../../contract/resources/cluster.js";
+import type { FastifyReply, RouteShorthandOptions } from "fastify";
 import { EVENT_HEARTBEAT_MS } from "./fixed-limits.js";
+import { problemBody, retryAfterSeconds } from "./problem.js";
+import { clientOf } from "./request-auth.js";
 import { SAFE_HEADERS } from "./safe-headers.js";
+import type { StreamBudget } from "./stream-budget.js";
+import { toProblem } from "./to-problem.js";
 
 /** How long a client waits before reconnecting. */
 const CLIENT_RETRY_MS = 1_000;
 
 /** Sent periodically, so that proxies and clients see that an idle stream is alive. */
 const HEARTBEAT_FRAME = ": alive\n\n";
-
-/** Formats one step of a watch. A step without changes only advances the client's last event ID. */
-export function framesOf(step: WatchStep): string {
-  if (step.kind === "reset") {
-    const data = JSON.stringify({ oldestIndex: step.next.index });
-    return `id: ${idBefore(step.next)}\nevent: reset\ndata: ${data}\n\n`;
-  }
-  return step.changes.map(changeFrame).join("") + `id: ${idBefore(step.next)}\n\n`;
-}
-
-/** Formats a cluster state. It has no ID, because a reconnecting client always gets the latest state. */
-export function clusterFrame(state: WatchClusterResponse): string {
-  return `event: cluster\ndata: ${JSON.stringify(CLUSTER_EVENT.value(state))}\n\n`;
-}
-
-function changeFrame(change: WatchTasksResponse): string {
-  const data = JSON.stringify({
-    id: change.id,
-    type: change.type,
-    queue: change.queue,
-    status: statusName[change.status],
-    attempt: change.attempt === 0 ? null : change.attempt,
-    workerId: change.workerId === "" ? null : change.workerId,
-    at: new Date(change.atMs).toISOString(),
-    index: change.index,
-    ended: change.ended && finishedAttemptJson(change.ended),
-  });
-  return `id: ${change.index}-${change.position}\nevent: task\ndata: ${data}\n\n`;
-}
-
-function finishedAttemptJson({ attempt, outcome, error }: EndedAttempt): object {
-  return { attempt, outcome: outcomeName[outcome], error: error === "" ? null : error };
-}
-
-/** The ID of the last event before a position. */
-function idBefore({ index, position }: WatchPosition): string {
-  return position === 0 ? String(Math.max(0, index - 1)) : `${index}-${position - 1}`;
-}
-
-// One client's event stream. For a client that does not read, nothing is buffered beyond the socket's buffer
-// and the latest cluster state.
 
 const HEADERS = {
   "content-type": "text/event-stream; charset=utf-8",
@@ -65,43 +23,89 @@ const HEADERS = {
   "x-accel-buffering": "no",
 } as const;
 
+/** The options of every route that responds with an event stream. */
+export const EVENT_STREAM_ROUTE = {
+  // A HEAD request would never finish.
+  exposeHeadRoute: false,
+  // An EventSource gives up permanently on any status but 200, so a temporary problem is sent as an event.
+  errorHandler(error, request, reply) {
+    const problem = toProblem(error);
+    const seconds = retryAfterSeconds(problem);
+    if (request.headers.accept !== "text/event-stream" || seconds === undefined) throw error;
+    const data = JSON.stringify(problemBody(problem));
+    reply.headers(HEADERS).send(`retry: ${seconds * 1_000}\nevent: unavailable\ndata: ${data}\n\n`);
+  },
+} satisfies RouteShorthandOptions;
+
+/** One client's event stream. */
 export class EventWriter {
   readonly #response: ServerResponse;
+  readonly #client: string;
+  readonly #budget: StreamBudget;
+  readonly #signal: AbortSignal;
   readonly #heartbeat: NodeJS.Timeout;
-  #pendingFrame: string | undefined;
+  /** Each completes one write that the socket has not taken yet. */
+  readonly #unsent = new Set<() => void>();
+  #latestFrame: string | undefined;
 
-  /** Starts the response. */
-  constructor(response: ServerResponse) {
+  /**
+   * Starts the response.
+   * @param signal aborts when the client disconnects or the gateway stops
+   */
+  constructor(reply: FastifyReply, budget: StreamBudget, signal: AbortSignal) {
+    const response = reply.hijack().raw;
     this.#response = response;
+    this.#client = clientOf(reply.request);
+    this.#budget = budget;
+    this.#signal = signal;
     response.writeHead(200, HEADERS);
     response.write(`retry: ${CLIENT_RETRY_MS}\n\n`);
-    response.on("drain", () => this.#flushPending());
+    // Node.js restarts this timer whenever the client has read a part of a write.
+    response.setTimeout(budget.stallMs, () => {
+      if (this.#unsent.size > 0) response.destroy();
+    });
+    signal.addEventListener("abort", () => {
+      for (const complete of this.#unsent) complete();
+    });
     this.#heartbeat = setInterval(() => {
-      // Heartbeats respect backpressure, as events do.
-      if (!response.writableNeedDrain) response.write(HEARTBEAT_FRAME);
+      if (this.#unsent.size === 0) void this.write(HEARTBEAT_FRAME);
     }, EVENT_HEARTBEAT_MS);
   }
 
-  /** Writes the frames without dropping any. Resolves once the socket can take more. */
-  async write(frames: string, signal: AbortSignal): Promise<void> {
-    if (!this.#response.write(frames)) await once(this.#response, "drain", { signal });
+  /** Resolves once the socket has taken the frames, or the signal has aborted. */
+  write(frames: string): Promise<void> {
+    if (this.#signal.aborted) return Promise.resolve();
+    const bytes = Buffer.from(frames);
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const release = this.#budget.hold(this.#client, bytes.length, () => this.#response.destroy());
+    const complete = (): void => {
+      this.#unsent.delete(complete);
+      release();
+      resolve();
+      this.#flushLatest();
+    };
+    this.#unsent.add(complete);
+    this.#response.write(bytes, complete);
+    return promise;
   }
 
-  /** Writes the frame when the socket can take it. Until then, a newer frame replaces it. */
+  /** Writes the frame once the socket has taken all earlier ones. Until then, a newer frame replaces it. */
   writeLatest(frame: string): void {
-    this.#pendingFrame = frame;
-    if (!this.#response.writableNeedDrain) this.#flushPending();
+    this.#latestFrame = frame;
+    this.#flushLatest();
   }
 
-  /** Ends the response and drops any pending frame. */
+  /** Ends the response and drops any frame that waits in `writeLatest`. */
   end(): void {
     clearInterval(this.#heartbeat);
-    this.#pendingFrame = undefined;
+    this.#latestFrame = undefined;
     this.#response.end();
   }
 
-  #flushPending(): void {
-    if (this.#pendingFrame !== undefined) this.#response.write(this.#pendingFrame);
-    this.#pendingFrame = undefined;
+  #flushLatest(): void {
+    const frame = this.#latestFrame;
+    if (frame === undefined || this.#unsent.size > 0) return;
+    this.#latestFrame = undefined;
+    void this.write(frame);
   }
 }

@@ -12,7 +12,9 @@ import {
   nameOf,
   type Principal,
   rejectionOf,
+  scopeOfPrincipal,
 } from "../../security/access/principal.js";
+import type { QueueScope } from "../../security/access/grants.js";
 import { httpRight } from "../../contract/operations.js";
 import { type KnownTokens, LongRunningCalls } from "../../security/access/known-tokens.js";
 import { classifyOrigin } from "../../security/access/web-pages.js";
@@ -50,6 +52,11 @@ const callers = new WeakMap<FastifyRequest, Principal>();
 /** The caller of an authorized request. */
 export function callerOf(request: FastifyRequest): Principal {
   return callers.get(request) ?? ANYBODY;
+}
+
+/** The queues that the caller may read. */
+export function readScopeOf(request: FastifyRequest): QueueScope {
+  return scopeOfPrincipal(callerOf(request), "read") ?? new Set();
 }
 
 /** Empty if the client has disconnected, which Fastify's types do not show. */

@@ -87,8 +87,6 @@ export function buildFrame(parts: FrameParts): FrameContent {
     leader: lastPoll.leader,
     registryError: parts.registryError,
     certificateProblem: parts.certificateProblem,
-    // All readers share a frame.
-    hidesQueues: true,
   });
   const { connected = false, error = "" } = lastPoll.cluster?.redis ?? {};
   const sampled = shown.map((node) => ({

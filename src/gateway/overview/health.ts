@@ -26,8 +26,6 @@ export interface HealthInput {
   readonly registryError: string | undefined;
   /** A current or upcoming problem with the gateway's certificate. */
   readonly certificateProblem?: string | undefined;
-  /** Set if the result is shown to callers who may not access every queue in `leader`. */
-  readonly hidesQueues?: boolean | undefined;
 }
 
 /** A problem, with a stable code and a message. */
@@ -171,14 +169,12 @@ export function machineFindingsOf(cluster: ClusterFitness | undefined): MachineF
 
 const isAdvice = ({ part }: FitnessFinding): boolean => part === "host";
 
-function unservedMessages({ leader, hidesQueues }: HealthInput): string[] {
+function unservedMessages({ leader }: HealthInput): string[] {
   const unserved = leader?.coverage?.unserved ?? [];
-  const named = unserved
-    .slice(0, hidesQueues === true ? 0 : MAX_NAMED_QUEUES)
-    .map(({ message }) => message);
+  const named = unserved.slice(0, MAX_NAMED_QUEUES).map(({ message }) => message);
   const others = unserved.slice(named.length).reduce((sum, { count }) => sum + count, 0);
   if (others === 0) return named;
-  const subject = `${others} ${named.length > 0 ? "more " : ""}pending`;
+  const subject = `${others} more pending`;
   return [...named, `${subject} ${others === 1 ? "task has" : "tasks have"} no worker`];
 }
 

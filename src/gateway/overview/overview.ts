@@ -5,16 +5,17 @@ import { MAX_PEERS } from "../../rpc/calls/fixed-limits.js";
 import { wireActiveRule } from "../../rpc/links/link-rule-codec.js";
 import type { LinkTable } from "../../rpc/links/link-table.js";
 import { ClientPool, type ClientPoolOptions } from "../../rpc/transport/client-pool.js";
+import { homeQueuesIn, visibleFinding } from "../../security/access/visibility.js";
 import type { Mesh, Registry } from "../mesh.js";
 import type { ProcessControl } from "../process-control.js";
 import { buildFrame, type FollowedNode, leadershipOf } from "./build-frame.js";
 import { differences, type Finding } from "./differences.js";
-import type { FrameContent, EventContent, Rates } from "../../contract/resources/overview.js";
+import type { FrameContent, Rates } from "../../contract/resources/overview.js";
 import { type ReceivedEvent, NodeFollower } from "./node-follower.js";
 import { describeDeparture, describeFinding } from "./event-descriptions.js";
 import { ClusterPoller, type PollResult } from "./cluster-poller.js";
 import { ReorderBuffer } from "./reorder-buffer.js";
-import { Timeline } from "./timeline.js";
+import { type ScopedEvent, Timeline } from "./timeline.js";
 
 /** Minimum interval between frames. */
 const MIN_FRAME_INTERVAL_MS = 250;
@@ -154,7 +155,7 @@ export class Overview {
         atMs,
         term,
         nodeId: null,
-        queues: record.queues,
+        queues: homeQueuesIn(record),
         ...describeDeparture(record),
       });
       this.#lastDepartureMs = record.leftAtMs;
@@ -167,7 +168,7 @@ export class Overview {
     this.#publishedFingerprint = fingerprint;
     this.#publishedAtMs = nowMs;
     const queuesById = new Map(
-      this.#poller.lastKnown.leader?.workers.map(({ id, queues }) => [id, queues]),
+      this.#poller.lastKnown.leader?.workers.map((worker) => [worker.id, homeQueuesIn(worker)]),
     );
     const workerQueues = frame.workers?.map(({ id }) => queuesById.get(id) ?? []);
     this.timeline.addFrame(frame, topologyFingerprintOf(frame), workerQueues);
@@ -194,14 +195,20 @@ export class Overview {
 
 function eventOf(
   finding: Finding,
-  { term, atMs: frameAtMs }: FrameContent,
+  { term, atMs: frameAtMs, health }: FrameContent,
   faultChangesAtMs: ReadonlyMap<string, number>,
-): EventContent {
+): ScopedEvent {
   const nodeId = "id" in finding ? finding.id : null;
   const isProcessFault =
     finding.kind === "frozen" || finding.kind === "killed" || finding.kind === "thawed";
   const atMs = (isProcessFault ? faultChangesAtMs.get(finding.id) : undefined) ?? frameAtMs;
-  return { atMs, nodeId, term, ...describeFinding(finding) };
+  const event = { atMs, nodeId, term, ...describeFinding(finding) };
+  const [reason] = health.reasons;
+  if (finding.kind !== "health" || reason === undefined) return event;
+  return {
+    ...event,
+    forScoped: describeFinding({ ...finding, reason: visibleFinding(reason).message }),
+  };
 }
 
 // Decides whether a frame is worth publishing, and whether it is worth retaining.

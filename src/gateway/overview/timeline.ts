@@ -1,12 +1,18 @@
 // Keeps the last ten minutes of frames and events in one sequence, with IDs from which a client can resume.
-// Each is serialized once, however many clients read it, unless a client's scope hides some of its workers.
+// Each is serialized once, however many clients read it, unless a client has a scope.
 import type {
   Frame,
   FrameContent,
   OverviewEvent,
   EventContent,
+  EventDescription,
 } from "../../contract/resources/overview.js";
 import type { QueueScope } from "../../security/access/grants.js";
+import {
+  visibleFinding,
+  visibleRedis,
+  workerVisibility,
+} from "../../security/access/visibility.js";
 
 const RETENTION_MS = 600_000;
 const MAX_EVENTS = 2_000;
@@ -20,11 +26,15 @@ const MAX_WRITE_LENGTH = 65_536;
 /** The format of overview IDs. */
 export const OVERVIEW_ID = /^([0-9a-z]{1,12})-(\d{1,15})$/;
 
-/** The queues that a worker serves. Empty if it serves all. */
+/** The queues that a worker belongs to. Empty for all. */
 type Queues = readonly string[];
 
-/** An event about a worker has its queues, which decide who sees it. */
-export type ScopedEvent = EventContent & { readonly queues?: Queues };
+export type ScopedEvent = EventContent & {
+  /** An event about a worker has its queues, which decide who sees it. */
+  readonly queues?: Queues;
+  /** Replaces the description for a reader with a scope. */
+  readonly forScoped?: EventDescription;
+};
 
 type Entry = {
   readonly sequence: number;
@@ -32,7 +42,12 @@ type Entry = {
   /** The serialized server-sent event. */
   readonly text: string;
 } & (
-  | { readonly kind: "happening"; readonly event: OverviewEvent; readonly queues: Queues }
+  | {
+      readonly kind: "happening";
+      readonly event: OverviewEvent;
+      readonly queues: Queues;
+      readonly forScoped: EventDescription | undefined;
+    }
   /** A frame is always retained if its `shape` differs from the previous one's. */
   | {
       readonly kind: "frame";
@@ -96,20 +111,20 @@ export class Timeline {
   }
 
   /** Adds an event and assigns its ID. */
-  addEvent({ queues = [], ...content }: ScopedEvent): void {
+  addEvent({ queues = [], forScoped, ...content }: ScopedEvent): void {
     const { sequence, id } = this.#nextId();
     const event = { id, ...content };
     const text = eventText("happening", event);
     this.#eventCount += 1;
-    this.#add({ kind: "happening", sequence, atMs: event.atMs, event, queues, text });
+    this.#add({ kind: "happening", sequence, atMs: event.atMs, event, queues, forScoped, text });
   }
 
   /** The retained events after `id`, or all of them. */
   eventsAfter(id: string | undefined, scope: QueueScope = "all"): readonly OverviewEvent[] {
     const afterSequence = this.#sequenceOf(id);
     return this.#entries.flatMap((entry) =>
-      entry.kind === "happening" && entry.sequence > afterSequence && isVisible(entry.queues, scope)
-        ? [entry.event]
+      entry.kind === "happening" && entry.sequence > afterSequence
+        ? (eventFor(entry, scope) ?? [])
         : [],
     );
   }
@@ -188,19 +203,41 @@ function eventText(kind: "frame" | "happening", content: Frame | OverviewEvent):
   return `id: ${content.id}\nevent: ${kind}\ndata: ${JSON.stringify(content)}\n\n`;
 }
 
-function isVisible(queues: Queues, scope: QueueScope): boolean {
-  return scope === "all" || queues.length === 0 || queues.some((queue) => scope.has(queue));
+function eventFor(
+  { event, queues, forScoped }: Entry & { kind: "happening" },
+  scope: QueueScope,
+): OverviewEvent | undefined {
+  if (workerVisibility(queues, scope) === "hidden") return undefined;
+  return scope === "all" ? event : { ...event, ...forScoped };
 }
 
 function withinScope(frame: Frame, workerQueues: readonly Queues[], scope: QueueScope): Frame {
-  const { workers = [] } = frame;
-  return { ...frame, workers: workers.filter((_, at) => isVisible(workerQueues[at] ?? [], scope)) };
+  if (scope === "all") return frame;
+  const workers = (frame.workers ?? []).flatMap((worker, at) => {
+    const visibility = workerVisibility(workerQueues[at] ?? [], scope);
+    return visibility === "hidden"
+      ? []
+      : visibility === "own"
+        ? worker
+        : { ...worker, heldTypes: [] };
+  });
+  const findings = frame.health.reasons.map(visibleFinding);
+  const reasons = [...new Map(findings.map((one) => [one.message, one])).values()];
+  return {
+    ...frame,
+    workers,
+    health: { ...frame.health, reasons },
+    redis: visibleRedis(frame.redis),
+  };
 }
 
 function textFor(entry: Entry, scope: QueueScope): string {
   const { text } = entry;
-  if (entry.kind === "happening") return isVisible(entry.queues, scope) ? text : "";
-  if (entry.workerQueues.every((queues) => isVisible(queues, scope))) return text;
+  if (scope === "all") return text;
+  if (entry.kind === "happening") {
+    const event = eventFor(entry, scope);
+    return event === undefined ? "" : eventText("happening", event);
+  }
   // Only the text of a frame is retained.
   const frame = JSON.parse(text.slice(text.indexOf("{"))) as Frame;
   return eventText("frame", withinScope(frame, entry.workerQueues, scope));

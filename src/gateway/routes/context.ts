@@ -7,6 +7,7 @@ import type { TopologyReader } from "../../platform/redis/topology.js";
 import { MeshRejection } from "../../rpc/calls/mesh-rejection.js";
 import type { GatewayCertificates } from "../gateway-certificates.js";
 import type { IdempotentCalls } from "../http/idempotency.js";
+import type { StreamBudget } from "../http/stream-budget.js";
 import type { CallerMesh, Mesh, Registry } from "../mesh.js";
 import type { MachineReadiness } from "../overview/machine-readiness.js";
 import type { Overview } from "../overview/overview.js";
@@ -19,6 +20,7 @@ export interface RouteContext {
   readonly meshOf: (request: FastifyRequest) => CallerMesh;
   /** Applies `Idempotency-Key` to the calls that are not one operation in the log. */
   readonly localCalls: IdempotentCalls;
+  readonly streamBudget: StreamBudget;
   readonly config: Pick<
     Config,
     "mesh" | "nodes" | "tls" | "access" | "gateway" | "metrics" | "limits" | "retries"
@@ -66,6 +68,7 @@ export async function withClientSignal<T>(
   response.once("close", onClose);
   stopping.addEventListener("abort", onStop);
   if (stopping.aborted) onStop();
+  if (response.destroyed) onClose();
   try {
     return await work(controller.signal);
   } finally {

@@ -3,9 +3,11 @@ import { once } from "node:events";
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { withClientSignal, type RouteContext } from "./context.js";
 import { positionAfter, type WatchPosition, type WatchStep } from "../../rpc/calls/task-watch.js";
-import { clusterFrame, framesOf, EventWriter } from "../http/event-stream.js";
+import { clusterFrame, framesOf } from "../http/event-frames.js";
+import { EVENT_STREAM_ROUTE, EventWriter } from "../http/event-stream.js";
 import { stoppingProblem, invalidField } from "../http/problem.js";
-import { clientOf } from "../http/request-auth.js";
+import { clientOf, readScopeOf } from "../http/request-auth.js";
+import { visibleCluster } from "../../security/access/visibility.js";
 import { ClientQuota } from "../../rpc/transport/client-quota.js";
 import { eventsQuery } from "../schemas/query-schema.js";
 import { routeOf, type Section } from "./endpoint.js";
@@ -55,14 +57,13 @@ export const eventSection = {
 
 /** Adds `GET /events`. It returns 503 to a client that has used its share of the streams. */
 export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
-  const { mesh, meshOf, config, stopping } = context;
+  const { mesh, meshOf, config, stopping, streamBudget } = context;
   const quota = new ClientQuota({
     name: "event streams (limits.eventClients)",
     perServer: config.limits.eventClients,
   });
 
-  // A HEAD request would never finish.
-  app.get(routeOf("watchEvents").url, { exposeHeadRoute: false }, async (request, reply) => {
+  app.get(routeOf("watchEvents").url, EVENT_STREAM_ROUTE, async (request, reply) => {
     const { id, type = "", queue = "", from: index, only } = validated(eventsQuery, request.query);
     const ids = id === undefined ? [] : splitList(id);
     const requested = index === undefined ? undefined : { index, position: 0 };
@@ -79,10 +80,12 @@ export function eventRoutes(app: FastifyInstance, context: RouteContext): void {
         // If the watch is rejected before the stream starts, respond with a problem like any other call.
         const first = await steps?.next();
         if (first?.done === true) throw stoppingProblem();
-        reply.hijack();
-        const writer = new EventWriter(reply.raw);
+        const writer = new EventWriter(reply, streamBudget, signal);
         if (only !== "task") {
-          unsubscribe = mesh.onCluster((state) => writer.writeLatest(clusterFrame(state)));
+          const scope = readScopeOf(request);
+          unsubscribe = mesh.onCluster((state) =>
+            writer.writeLatest(clusterFrame(visibleCluster(state, scope))),
+          );
         }
         await streamSteps(writer, first?.value, steps, signal);
       } finally {
@@ -114,7 +117,7 @@ async function streamSteps(
       return;
     }
     for (let step: IteratorResult<WatchStep> = { value: first }; step.done !== true;) {
-      await writer.write(framesOf(step.value), signal);
+      await writer.write(framesOf(step.value));
       step = await rest.next();
     }
   } catch {

@@ -6,6 +6,7 @@ import {
   removeKeyInParts,
   wireLimit,
 } from "../../contract/resources/limit.js";
+import { delayMsOf } from "../../contract/input/retry-after.js";
 import { NO_CHANGE_RULE } from "../../contract/resources/queue.js";
 import type { KeyPage, LimitList, SchemaKeys } from "../../contract/resources/responses.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
@@ -130,15 +131,18 @@ export const limitSection = {
       response: ({ limit }) => limit,
       errors: ["not_found"],
       handle: async ({ rpc, request, params: { name } }) => {
-        const { limit } = await rpc({ name, ...validated(block, request.body) });
+        const { forMs, retryAfter } = validated(block, request.body);
+        if ((forMs === undefined) === (retryAfter === undefined))
+          throw invalidField("forMs", "set either forMs or retryAfter");
+        const { limit } = await rpc({ name, forMs: delayMsOf(forMs ?? retryAfter) });
         return NAMED_LIMIT.value(requirePresent(limit));
       },
     },
     deleteLimit: {
       summary: "Delete a named limit",
-      description: "Existing tasks no longer wait for it, and new ones cannot use it.",
+      description: "It is rejected while a schedule or an unfinished task uses the limit.",
       statuses: { 204: "Deleted." },
-      errors: ["not_found"],
+      errors: ["not_found", "not_deletable"],
       handle: async ({ rpc, reply, params }) => {
         await rpc({ name: params.name });
         return reply.code(204).send();

@@ -22,7 +22,7 @@ export interface MeshCondition {
   readonly machineCount: number | undefined;
 }
 
-type MeshContext = Omit<RouteContext, "meshOf" | "machine" | "localCalls">;
+type MeshContext = Omit<RouteContext, "meshOf" | "machine" | "localCalls" | "streamBudget">;
 
 /** Reports a missing leader instead of waiting for one. */
 export async function readCondition(

@@ -1,11 +1,10 @@
 // GET /overview: a summary of the mesh, as server-sent events or as one JSON object.
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { z } from "zod";
-import { scopeOfPrincipal } from "../../security/access/principal.js";
 import { ClientQuota } from "../../rpc/transport/client-quota.js";
-import { callerOf, clientOf } from "../http/request-auth.js";
+import { clientOf, readScopeOf } from "../http/request-auth.js";
 import { withClientSignal, type RouteContext } from "./context.js";
-import { EventWriter } from "../http/event-stream.js";
+import { EVENT_STREAM_ROUTE, EventWriter } from "../http/event-stream.js";
 import { OVERVIEW_ID } from "../overview/timeline.js";
 import { unavailableProblem, invalidField } from "../http/problem.js";
 import { validated } from "../http/validated.js";
@@ -26,18 +25,17 @@ export const overviewQuery = z.strictObject({
  * Adds `GET /overview`. It returns 503 to a client that has used its share of the streams, and for JSON before the first frame.
  */
 export function overviewRoutes(app: FastifyInstance, context: RouteContext): void {
-  const { overview, config, stopping } = context;
+  const { overview, config, stopping, streamBudget } = context;
   const quota = new ClientQuota({
     name: "overview streams (limits.eventClients)",
     perServer: config.limits.eventClients,
   });
 
-  // A HEAD request would never finish.
-  app.get(routeOf("watchOverview").url, { exposeHeadRoute: false }, async (request, reply) => {
+  app.get(routeOf("watchOverview").url, EVENT_STREAM_ROUTE, async (request, reply) => {
     const { since } = validated(overviewQuery, request.query);
     const after = lastEventIdOf(request) ?? since;
     const { timeline } = overview;
-    const scope = scopeOfPrincipal(callerOf(request), "read") ?? new Set<string>();
+    const scope = readScopeOf(request);
     if (wantsJson(request)) {
       const frame = timeline.frameFor(scope);
       if (frame === undefined)
@@ -45,19 +43,15 @@ export function overviewRoutes(app: FastifyInstance, context: RouteContext): voi
       return { frame, happenings: timeline.eventsAfter(after, scope) };
     }
     const release = quota.take(clientOf(request));
-    reply.hijack();
-    const writer = new EventWriter(reply.raw);
-    try {
-      await withClientSignal(reply, stopping, async (signal) => {
+    await withClientSignal(reply, stopping, async (signal) => {
+      const writer = new EventWriter(reply, streamBudget, signal);
+      try {
         for await (const events of timeline.follow(after, signal, scope))
-          await writer.write(events, signal);
-      });
-    } catch {
-      // The client disconnected. It reconnects with the last ID that it saw.
-    } finally {
-      release();
-      writer.end();
-    }
+          await writer.write(events);
+      } finally {
+        writer.end();
+      }
+    }).finally(release);
     return reply;
   });
 }

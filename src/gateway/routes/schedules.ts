@@ -11,7 +11,7 @@ import {
   scheduleSync,
   syncFrom,
 } from "../schemas/schedule-schema.js";
-import { revisionQuery } from "../schemas/query-schema.js";
+import { putScheduleQuery } from "../schemas/query-schema.js";
 import { pathPrefix } from "../http/public-address.js";
 import { z } from "zod";
 import type { SchedulePage, SchemaKeys } from "../../contract/resources/responses.js";
@@ -43,7 +43,7 @@ export const scheduleSection = {
     },
     putSchedule: {
       summary: "Create or replace a schedule",
-      query: revisionQuery,
+      query: putScheduleQuery,
       body: {
         schema: scheduleBody,
         examples: {
@@ -61,11 +61,13 @@ export const scheduleSection = {
       },
       statuses: { 201: "The schedule was created.", 200: "The schedule was replaced." },
       response: ({ schedule }) => schedule,
-      errors: ["unknown_type", "not_editable"],
+      errors: ["unknown_type", "not_editable", "key_reused"],
       handle: async ({ rpc, request, reply, params: { name }, context: { config } }) => {
+        const { ifRevision, takeOver } = validated(putScheduleQuery, request.query);
         const { schedule, created } = await rpc({
           ...scheduleFrom(name, request.body, config.retries.backoff),
-          ifRevision: validated(revisionQuery, request.query).ifRevision,
+          ifRevision,
+          takeOver: takeOver === "true" || undefined,
         });
         const body = SCHEDULE.json(requirePresent(schedule));
         reply

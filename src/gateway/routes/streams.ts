@@ -6,7 +6,7 @@ import { streamItemJson } from "../../contract/resources/stream-item.js";
 import type { StreamPage } from "../../gen/mesh/v1/stream_service.js";
 import { StreamReader } from "../../rpc/calls/stream-reader.js";
 import { ClientQuota } from "../../rpc/transport/client-quota.js";
-import { EventWriter } from "../http/event-stream.js";
+import { EVENT_STREAM_ROUTE, EventWriter } from "../http/event-stream.js";
 import { stoppingProblem } from "../http/problem.js";
 import { clientOf } from "../http/request-auth.js";
 import { validated } from "../http/validated.js";
@@ -39,15 +39,15 @@ export const streamEndpoints = {
   },
 } satisfies Partial<Endpoints>;
 
-export function streamRoutes(app: FastifyInstance, { meshOf, stopping }: RouteContext): void {
+export function streamRoutes(app: FastifyInstance, context: RouteContext): void {
+  const { meshOf, stopping, streamBudget } = context;
   const quota = new ClientQuota({
     name: "task streams",
     perServer: STREAM_LIMITS.readersPerGateway,
   });
   const readers = new WeakMap<CallerMesh, StreamReader>();
 
-  // A HEAD request would wait for the task.
-  app.get(routeOf("streamTask").url, { exposeHeadRoute: false }, async (request, reply) => {
+  app.get(routeOf("streamTask").url, EVENT_STREAM_ROUTE, async (request, reply) => {
     const { after = "", descendants } = validated(streamQuery, request.query);
     const { id } = request.params as { readonly id: string };
     const resumeAfter = String(request.headers["last-event-id"] ?? "");
@@ -64,9 +64,9 @@ export function streamRoutes(app: FastifyInstance, { meshOf, stopping }: RouteCo
             // An EventSource reconnects after every response but this one.
             if (resumeAfter !== "" && page.ended && page.items.length === 0)
               return await reply.code(204).send();
-            writer = new EventWriter(reply.hijack().raw);
+            writer = new EventWriter(reply, streamBudget, signal);
           }
-          await writer.write(framesOf(page), signal);
+          await writer.write(framesOf(page));
         }
       } catch (error) {
         // Once the response has started, the client reconnects with its last ID, and gets the problem then.

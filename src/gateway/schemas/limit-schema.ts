@@ -28,7 +28,7 @@ export const keyPageQuery = z.strictObject({
 export const keyLimit = z.strictObject({
   queue: name
     .describe("Replaces `perKey` of this queue. Default: the key's tasks in all queues together.")
-    .nullish(),
+    .optional(),
   concurrency,
   rate: rate.nullish(),
   weight: intBetween(1, QUEUE_LIMITS.weight)
@@ -53,7 +53,12 @@ export const namedLimit = z.strictObject({
 });
 
 export const block = z.strictObject({
-  forMs: intBetween(0, LIMIT_LIMITS.blockMs).describe(
-    "A block that lasts longer stays, except that 0 ends it.",
-  ),
+  forMs: intBetween(0, LIMIT_LIMITS.blockMs)
+    .describe("A block that lasts longer stays, except that 0 ends it.")
+    .optional(),
+  retryAfter: z
+    .string()
+    .max(64)
+    .describe("Instead of `forMs`: a provider's Retry-After header, as seconds or a date.")
+    .optional(),
 });

@@ -90,6 +90,13 @@ export const revisionQuery = z.strictObject({
     .optional(),
 });
 
+export const putScheduleQuery = revisionQuery.extend({
+  takeOver: z
+    .enum(["true", "false"])
+    .describe("Also replace a schedule whose task has another queue or concurrency key.")
+    .optional(),
+});
+
 export const retryQuery = z.strictObject({
   failed: z.enum(["true", "false"]).describe("Also retry its dead children.").optional(),
   fromStep: z.string().describe("Discard this step and all later ones.").optional(),

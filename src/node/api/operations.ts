@@ -153,7 +153,12 @@ export function serveOperations<Service extends ServiceName>(
       const caller = new ScopedCaller(scope, findTask);
       const callOperation: CallOperation = async (operationName, allowed) =>
         await unscoped[operationName](caller.scopeOperationId(allowed), context);
-      return rule(request, caller, callOperation).then((response) => caller.redact(response));
+      return rule(request, caller, callOperation).then(
+        (response) => caller.redact(response),
+        (error: unknown) => {
+          throw caller.visibleError(error);
+        },
+      );
     };
     return readRetained === undefined ? scoped : withRetainedNotes(name, scoped, readRetained);
   }

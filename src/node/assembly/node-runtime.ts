@@ -286,7 +286,7 @@ function createExternalWorkers(parts: NodeParts, consensus: Consensus): External
     ...{ nodeId: id, address, meshId, machine, keyring, logger },
     leaseMs: shortLeaseMs(config.worker),
     longLeaseMs: longLeaseMs(config.worker),
-    isOrdered: (queue) => machine.queues.isOrdered(queue),
+    keepsSlot: (assignment) => machine.queues.keepsSlot(assignment),
     fastTakeover: config.worker.fastTakeover,
     addresses: () => [
       ...new Set([address, ...members(raft).flatMap((member) => addressOf(member.id) ?? [])]),

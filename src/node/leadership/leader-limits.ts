@@ -5,6 +5,7 @@ import type { Key, ListKeysRequest, NamedLimit } from "../../gen/mesh/v1/limit.j
 import type { QueueScope } from "../../gen/mesh/v1/task_family.js";
 import { checkKey, limitNotFound } from "../../queue/controls/limit-controls.js";
 import { type KeyRemovalParts, removeKey } from "../../queue/leader/changes/key-removal.js";
+import { deleteLimit } from "../../queue/leader/changes/limit-removal.js";
 import type { QueueLeader } from "../../queue/leader/leader.js";
 import { requireQueueName } from "../../queue/redis/search/request-filter.js";
 import { ALL_QUEUES, appliesIn, NO_LIMIT } from "../../queue/state/limit-table.js";
@@ -25,7 +26,7 @@ export type LimitHandlers = Pick<
 /** Every handler throws QueueError "not_leader" on another node. */
 export function limitHandlers(
   node: NodeContext,
-  reads: Pick<NodeTaskReads, "waitForCommitted" | "list">,
+  reads: Pick<NodeTaskReads, "waitForCommitted" | "list" | "states">,
   changeTasks: KeyRemovalParts["changeTasks"],
 ): LimitHandlers {
   const { leadership, machine } = node;
@@ -62,8 +63,13 @@ export function limitHandlers(
       return { key: keyOf(node, request.key, request.within) };
     },
     removeKey: (request) => {
-      const leader = leadership.requireLeader();
-      return removeKey({ leader, changeTasks, listTasks: (page) => reads.list(page) }, request);
+      const parts: KeyRemovalParts = {
+        leader: leadership.requireLeader(),
+        changeTasks,
+        listTasks: (page) => reads.list(page),
+        getStates: (ids) => reads.states(ids),
+      };
+      return removeKey(parts, request);
     },
     listLimits: async () => {
       await reads.waitForCommitted();
@@ -83,7 +89,8 @@ export function limitHandlers(
       return { limit: namedLimitOf(node, request.name) };
     },
     deleteLimit: async (request) => {
-      await leadership.requireLeader().limits.delete(request);
+      const leader = leadership.requireLeader();
+      await deleteLimit({ leader, listTasks: (page) => reads.list(page) }, request);
       return {};
     },
   };

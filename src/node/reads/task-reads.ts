@@ -68,7 +68,7 @@ export interface TaskReadsOptions {
   readonly machine: Pick<QueueMachine, "appliedIndex" | "definitions" | "table">;
   readonly reader: Pick<
     TaskReader,
-    "readAtIndex" | "getTask" | "list" | "count" | "deadLetterGroups"
+    "readAtIndex" | "getTask" | "getStates" | "list" | "count" | "deadLetterGroups"
   > & { readonly family: Pick<TaskReader["family"], "results"> };
   readonly logs: Pick<LogReader, "read">;
   readonly logWriter: Pick<LogWriter, "append">;
@@ -137,6 +137,11 @@ export class NodeTaskReads implements TaskReads {
    * Counts the tasks that an action would change, including everything acknowledged before the call.
    * @throws QueueError "invalid_field", "invalid_cursor", "redis_unavailable"
    */
+  /** @throws QueueError "redis_unavailable" */
+  states(ids: readonly string[]): ReturnType<TaskReader["getStates"]> {
+    return this.#search((reader) => reader.getStates(ids));
+  }
+
   async count(request: CountTasksRequest): Promise<CountTasksResponse> {
     const filter = changeableBy(request.action, taskFilterOf(request.filter));
     await this.#catchUp();

@@ -7,6 +7,7 @@ import {
   WorkerState,
 } from "../../gen/mesh/v1/cluster_service.js";
 import { isExternalWorker } from "../../contract/input/identifiers.js";
+import { declaredQueuesOf } from "../../queue/balancing/home-queues.js";
 import type {
   AttachedWorker,
   Reachability,
@@ -77,6 +78,7 @@ export class WorkerView {
       clockAheadMs: logTime.clock.clockAheadMs(id),
       attachedBy: hello?.attachedBy ?? "",
       queues: hello?.queues ?? [],
+      homeQueues: hello === undefined ? [] : declaredQueuesOf(hello),
       paused: hello?.paused,
       releaseInMs: attempts?.releaseInMs(id, performance.now()),
     };

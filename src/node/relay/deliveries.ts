@@ -5,7 +5,7 @@ import { approximateTaskBytes } from "../../contract/input/request-limits.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
 import type { TaskAssignments, TaskToRun } from "../../gen/mesh/v1/external_worker_service.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { hasOrderedKey, type RunningTask } from "../../contract/worker-protocol.js";
+import { type RunningTask } from "../../contract/worker-protocol.js";
 import { decryptDefinition } from "../../security/encryption/decrypt.js";
 import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import type { Logger } from "../../platform/telemetry/logger.js";
@@ -26,8 +26,8 @@ export interface DeliveriesOptions extends DefinitionSources {
   readonly reject: (running: RunningTask, reason: DecryptionError) => void;
   /** Called for a prefetched task that could not be sent in time. */
   readonly handBack: (running: RunningTask) => void;
-  /** Whether the queue runs the tasks of each key in order. Default: none does. */
-  readonly isOrdered?: ((queue: string) => boolean) | undefined;
+  /** Whether a key or a limit waits for the handler of a task. Default: none does. */
+  readonly keepsSlot?: ((assignment: RunningTask["assignment"]) => boolean) | undefined;
   /** Default: definitions are not encrypted. */
   readonly keyring?: Keyring | undefined;
   readonly logger: Pick<Logger, "debug" | "info">;
@@ -56,11 +56,7 @@ export class Deliveries extends DefinitionQueue {
       const definition = this.#decrypt(running, stored);
       if (definition !== undefined)
         batch.push(
-          taskToRun(
-            running,
-            definition,
-            hasOrderedKey(running, definition, this.#options.isOrdered),
-          ),
+          taskToRun(running, definition, this.#options.keepsSlot?.(running.assignment) === true),
         );
       return true;
     });
@@ -89,7 +85,7 @@ export class Deliveries extends DefinitionQueue {
 function taskToRun(
   { assignment, fence }: RunningTask,
   definition: TaskDefinition,
-  isOrdered: boolean,
+  keepsSlot: boolean,
 ): TaskToRun {
   const { taskId, attempt, maxAttempts, deadlineAtMs } = assignment;
   const { type, data, timeoutMs, traceparent, tracestate, after } = definition;
@@ -110,7 +106,7 @@ function taskToRun(
     maxResultBytes: MAX_VALUE_BYTES,
     // A listed task is marked as edited if it has variables or children, which its worker must read as well.
     resumed: assignment.resumed ?? (assignment.place === undefined ? undefined : definition.edited),
-    ordered: isOrdered ? true : undefined,
+    ordered: keepsSlot ? true : undefined,
     batch: assignment.batch,
     prefetched: assignment.behindSlots === undefined ? undefined : true,
   });

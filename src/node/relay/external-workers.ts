@@ -26,7 +26,7 @@ const RETRY_AFTER_MS = 1_000;
 
 export interface ExternalWorkersOptions extends Pick<
   ExternalWorkerOptions,
-  "fetchDefinitions" | "keyring" | "isOrdered" | "link" | "logger"
+  "fetchDefinitions" | "keyring" | "keepsSlot" | "link" | "logger"
 > {
   readonly nodeId: string;
   /** host:port of this node. */
@@ -83,7 +83,7 @@ export class ExternalWorkers implements ExternalWorkerBackend {
     const leaseMs = hello.longLeaseMs === 0 ? this.#options.longLeaseMs : hello.longLeaseMs;
     const worker: ExternalWorker = new ExternalWorker({
       ...{ id, connection, fetchDefinitions, keyring, link, logger },
-      isOrdered: this.#options.isOrdered,
+      keepsSlot: this.#options.keepsSlot,
       hello: this.#withoutForeignIndex(hello),
       table: machine.table,
       appliedIndex: () => machine.appliedIndex,

@@ -25,8 +25,9 @@ export class WeightedSemaphore {
   /**
    * Resolves to true once the weight is acquired, or to false after `waitMs`.
    * @param weight at most the size
+   * @param extensionMs called when the time is up. If it is positive, the caller keeps its place for that long.
    */
-  acquire(weight: number, waitMs: number): Promise<boolean> {
+  acquire(weight: number, waitMs: number, extensionMs = (): number => 0): Promise<boolean> {
     if (this.tryAcquire(weight)) return Promise.resolve(true);
     return new Promise((resolve) => {
       const waiter = {
@@ -36,12 +37,18 @@ export class WeightedSemaphore {
           resolve(true);
         },
       };
-      const timer = setTimeout(() => {
+      const expire = (): void => {
+        const leftMs = extensionMs();
+        if (leftMs > 0) {
+          timer = setTimeout(expire, leftMs);
+          return;
+        }
         this.#waiters.delete(waiter);
         resolve(false);
         // Later waiters may have a smaller weight.
         this.#admitWaiters();
-      }, waitMs);
+      };
+      let timer = setTimeout(expire, waitMs);
       this.#waiters.add(waiter);
     });
   }

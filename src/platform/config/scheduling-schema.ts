@@ -189,8 +189,8 @@ export const limits = z
       .describe(
         "Maximum total bytes of request bodies that a gateway buffers. Further requests " +
           "wait, and return 503 after 10 s. One eighth is reserved for bodies of up to 16 " +
-          "KiB. Each body uses several times its size in memory. Responses in flight have a " +
-          "separate limit of the same size.",
+          "KiB. Each body uses several times its size in memory. Unread responses and " +
+          "unread events each have a separate limit of the same size.",
       ),
     batchItems: integer(1, 10_000)
       .default(10_000)

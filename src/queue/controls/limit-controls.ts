@@ -15,10 +15,11 @@ import type {
   SetLimitRequest,
 } from "../../gen/mesh/v1/limit.js";
 import type { Operation } from "../../gen/mesh/v1/operation.js";
-import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { ALL_QUEUES, type LimitTable, NO_LIMIT } from "../state/limit-table.js";
+import { ALL_QUEUES, NO_LIMIT } from "../state/limit-table.js";
 import type { OperationLog } from "../state/operation-table.js";
 import type { QueueTable } from "../state/queue-table.js";
+import { AdditionsInFlight } from "./additions-in-flight.js";
+import { KeyCapacity } from "./key-capacity.js";
 import { checkConcurrency, checkWeight, resolvedSpacedRate } from "./limit-rules.js";
 
 const NO_CHANGE = ConfigureLimitCommand.decode(new Uint8Array());
@@ -31,9 +32,12 @@ export interface LimitControlsParts {
 /** Each method resolves on commit, and throws QueueError "invalid_field" or "too_many_items". */
 export class LimitControls {
   readonly #parts: LimitControlsParts;
+  readonly #names = new AdditionsInFlight();
+  readonly #keyCapacity: KeyCapacity;
 
   constructor(parts: LimitControlsParts) {
     this.#parts = parts;
+    this.#keyCapacity = new KeyCapacity(parts.queues.limits);
   }
 
   async limitKey(request: LimitKeyRequest): Promise<void> {
@@ -44,20 +48,28 @@ export class LimitControls {
     const rule = `must be 1 or omitted, because queue ${queue} runs the tasks of a key in order`;
     const isAllowed = change.limit.concurrency <= 1 || !this.#parts.queues.isOrdered(queue);
     const adds = change.fields.some((field) => Boolean(change.limit[field]));
-    const error = isAllowed
-      ? this.#capacityError(key, adds ? [queue] : [])
-      : new QueueError("invalid_field", `concurrency ${rule}`, { field: "concurrency" });
-    await this.#propose(operation, { key, queues: [queue], ...change }, error);
+    const propose = (error?: QueueError): Promise<void> =>
+      this.#propose(operation, { key, queues: [queue], ...change }, error);
+    if (!isAllowed)
+      await propose(
+        new QueueError("invalid_field", `concurrency ${rule}`, { field: "concurrency" }),
+      );
+    else await (adds ? this.#keyCapacity.addLimits(key, queue, propose) : propose());
   }
 
   async pauseKey(request: PauseKeyRequest): Promise<void> {
-    const scope = checkKeyScope(request);
-    const change = { ...scope, fields: ["paused"], limit: { ...NO_LIMIT, paused: true } };
-    await this.#propose(
-      request.operation,
-      { ...change, everywhere: false },
-      this.#capacityError(scope.key, scope.queues),
-    );
+    const { key, queues } = checkKeyScope(request);
+    await this.#keyCapacity.addSettings(key, queues, (error) => this.#pause(request, error));
+  }
+
+  /** A removal makes room, so it must also work if there is none. */
+  pauseKeyForRemoval(request: PauseKeyRequest): Promise<void> {
+    return this.#pause(request);
+  }
+
+  async #pause(request: PauseKeyRequest, rejection?: QueueError): Promise<void> {
+    const change = { fields: ["paused"], limit: { ...NO_LIMIT, paused: true }, everywhere: false };
+    await this.#propose(request.operation, { ...checkKeyScope(request), ...change }, rejection);
   }
 
   async resumeKey(request: PauseKeyRequest): Promise<void> {
@@ -82,9 +94,11 @@ export class LimitControls {
     const change = checkedChange(request, NAMED_LIMIT_FIELDS, MAX.rateCount);
     const { named } = this.#parts.queues.limits;
     const message = `the maximum of ${MAX.names} named limits has been reached: delete some`;
-    const isFull = !named.has(name) && named.size >= MAX.names;
-    const error = isFull ? new QueueError("too_many_items", message, { field: "name" }) : undefined;
-    await this.#propose(operation, { name, ...change }, error);
+    const propose = (error?: QueueError): Promise<void> =>
+      this.#propose(operation, { name, ...change }, error);
+    await (this.#names.exceeds(named, [name], MAX.names)
+      ? propose(new QueueError("too_many_items", message, { field: "name" }))
+      : this.#names.during([name], propose));
   }
 
   async block({ name, forMs, operation }: BlockLimitRequest): Promise<void> {
@@ -92,8 +106,13 @@ export class LimitControls {
     await this.#propose(operation, { name, blockMs: forMs }, this.#missingError(name));
   }
 
-  async delete({ name, operation }: DeleteLimitRequest): Promise<void> {
-    await this.#propose(operation, { name, removes: true }, this.#missingError(name));
+  has(name: string): boolean {
+    return this.#parts.queues.limits.named.has(name);
+  }
+
+  /** @param rejection why the limit must stay */
+  async delete({ name, operation }: DeleteLimitRequest, rejection?: QueueError): Promise<void> {
+    await this.#propose(operation, { name, removes: true }, this.#missingError(name) ?? rejection);
   }
 
   /** @param rejection depends on the current state, so it is logged, and a resend gets the first outcome */
@@ -111,44 +130,12 @@ export class LimitControls {
 
   #missingError(name: string): QueueError | undefined {
     requireThat(isName(name), "name", NAME_RULE);
-    return this.#parts.queues.limits.named.has(name) ? undefined : limitNotFound(name);
-  }
-
-  /** The changes in flight are not counted, so the table can exceed its limits by those. */
-  #capacityError(key: string, queues: readonly string[]): QueueError | undefined {
-    const { limits } = this.#parts.queues;
-    const added = queues.filter((queue) => limits.ofKey(key, queue) === undefined).length;
-    const error = (message: string): QueueError =>
-      new QueueError("too_many_items", `${message}: remove some`, { field: "key" });
-    if (added === 0) return undefined;
-    if (limits.allOfKey(key).length + added > MAX.queuesPerKey)
-      return error(`a key can have settings in at most ${MAX.queuesPerKey} queues`);
-    if (limits.keySettingCount + added > MAX.keySettings)
-      return error(`the mesh already has the maximum of ${MAX.keySettings} settings of keys`);
-    return undefined;
+    return this.has(name) ? undefined : limitNotFound(name);
   }
 }
 
 export function limitNotFound(name: string): QueueError {
   return new QueueError("not_found", `there is no limit ${name}`, { field: "name" });
-}
-
-/**
- * Rejects a task or alert that names an unknown limit, which would let it run unlimited, or that can never fit. Limits
- * change, so only a new task is checked: a resend must find the task that was accepted.
- */
-export function usesErrorOf(limits: LimitTable, task: TaskDefinition): QueueError | undefined {
-  for (const { name, amount } of task.uses?.items ?? []) {
-    const field = `uses.${name}`;
-    const error = (rule: string): QueueError =>
-      new QueueError("invalid_field", `${field} ${rule}`, { field });
-    const limit = limits.named.get(name)?.limit;
-    if (limit === undefined) return error("is not a named limit: set the limit before you use it");
-    if (limit.rate === undefined || amount <= limit.rate.count) continue;
-    const rate = `${limit.rate.count} per ${limit.rate.perMs} ms`;
-    return error(`can never fit into the rate of ${rate}: split the task, or raise the rate`);
-  }
-  return task.alert && usesErrorOf(limits, task.alert);
 }
 
 /** @throws QueueError "invalid_field" */

@@ -30,19 +30,17 @@ import {
   mergeLimits,
 } from "../state/queue-table.js";
 import type { OperationLog, OperationOutcome } from "../state/operation-table.js";
+import { AdditionsInFlight } from "./additions-in-flight.js";
 import { checkConcurrency, checkWeight, resolvedRate, resolvedSpacedRate } from "./limit-rules.js";
 
-/** Maximum changes waiting for the log. */
-const MAX_CHANGES_IN_FLIGHT = 256;
 const MAX_NOTICE_LENGTH = 256;
-const RETRY_AFTER_MS = 1_000;
 
 type QueueOperations = Pick<OperationLog, "run" | "reject">;
 
 export class QueueControls {
   readonly #table: QueueTable;
   readonly #operations: QueueOperations;
-  #inFlight = 0;
+  readonly #additions = new AdditionsInFlight();
 
   constructor(table: QueueTable, operations: QueueOperations) {
     this.#table = table;
@@ -133,19 +131,15 @@ export class QueueControls {
     const { name, type } = command;
     requireThat(isName(name), "name", NAME_RULE);
     if (type !== undefined) checkType(type);
-    if (this.#inFlight >= MAX_CHANGES_IN_FLIGHT) {
-      const message = "too many queue changes are in flight";
-      throw new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
-    }
-    if (this.#table.get(name) === undefined && this.#table.size >= MAX_CONFIGURED_QUEUES) {
+    const table = {
+      size: this.#table.size,
+      has: (one: string) => this.#table.get(one) !== undefined,
+    };
+    if (this.#additions.exceeds(table, [name], MAX_CONFIGURED_QUEUES))
       return this.#operations.reject(operation, tableFullError());
-    }
-    this.#inFlight += 1;
-    try {
-      return await this.#operations.run(operation, { $case: "configureQueue", value: command });
-    } finally {
-      this.#inFlight -= 1;
-    }
+    return this.#additions.during([name], () =>
+      this.#operations.run(operation, { $case: "configureQueue", value: command }),
+    );
   }
 }
 

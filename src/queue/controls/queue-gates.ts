@@ -56,6 +56,7 @@ export class QueueGates {
    */
   readonly #runningByKey = new HighChurnMap<string, number>();
   readonly #runningByLimit = new HighChurnMap<string, number>();
+  readonly #heldByQueue = new Map<string, number>();
   readonly #debounceHolds = new Map<string, number>();
 
   /**
@@ -228,15 +229,25 @@ export class QueueGates {
     return this.#hasLastSlot(queue, key) ? queue : undefined;
   }
 
-  /** Counts a handler that outlives its attempt against its key in that queue, but against no other limit. */
-  holdKey(queue: string, key: string): void {
-    addTo(this.#runningByKey, `${queue}:${key}`, 1);
+  keepsSlot(assignment: Assignment): boolean {
+    return this.#speculative.keepsSlot(assignment);
   }
 
-  /** Undoes `holdKey`. Returns whether the key drops below its concurrency limit. */
-  releaseKey(queue: string, key: string): boolean {
-    addTo(this.#runningByKey, `${queue}:${key}`, -1);
-    return this.#hasLastSlot(queue, key);
+  /** Counts a handler that outlives its attempt as running, until `releaseSlots`. It uses no rate. */
+  holdSlots(task: StartedTask): void {
+    addTo(this.#heldByQueue, task.queue, 1);
+    this.#adjustCounts(task, 1);
+  }
+
+  /** @returns the same as `recordEnd` */
+  releaseSlots(task: StartedTask): string | undefined {
+    addTo(this.#heldByQueue, task.queue, -1);
+    return this.recordEnd(task);
+  }
+
+  /** Whether a task of the queue is assigned. Unlike `running`, it ignores handlers that outlive their attempts. */
+  hasAssignments(queue: string): boolean {
+    return this.running(queue) > (this.#heldByQueue.get(queue) ?? 0);
   }
 
   holdDebounceKey(task: DebouncedTask): void {

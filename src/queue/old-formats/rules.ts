@@ -57,4 +57,11 @@ export const RULE = {
   STAMPS: 9,
   /** A condition can test all the variables with a prefix. */
   PREFIX_TESTS: 9,
+
+  /** A submission with exclusive keys leaves a task of another queue or concurrency key unchanged. */
+  EXCLUSIVE_KEYS: 10,
+  /** A child or an alert records the concurrency keys that it came from. */
+  SOURCE_KEYS: 10,
+  /** An aborted handler keeps its slot in every concurrency limit, and not only its ordered key. */
+  KEPT_SLOTS: 10,
 } as const;

@@ -24,15 +24,13 @@ import { definePut, defineTemplate, type TaskTemplates } from "./define-schedule
 import { validateSyncRequest, defineSync, staleNames } from "./define-sync.js";
 import { type Fire, ScheduleClock } from "./schedule-clock.js";
 import { MAX_SCHEDULES, type ScheduleTable } from "../state/schedule-table.js";
+import { requireOwnUniqueKeys, requireSameOwner } from "./schedule-owners.js";
 import { currentTaskOf } from "./schedule-options.js";
 import { MISFIRE_GRACE_MS, occurrenceAfter, remainingOf, timingOf } from "./timing.js";
 import type { OperationLog, OperationOutcome } from "../state/operation-table.js";
 
 const MAX_PAGE_SIZE = 1_000;
 const DEFAULT_PAGE_SIZE = 100;
-/** Limit on schedule changes waiting for the log. */
-const MAX_CHANGES_IN_FLIGHT = 256;
-const RETRY_AFTER_MS = 1_000;
 
 /** The part of the leader's proposer that schedules use. */
 export interface ScheduleProposer {
@@ -101,7 +99,9 @@ export class Schedules {
         this.#serialize([name], () =>
           this.#runOrReject(operation, () => {
             requireRevision(request, table.get(name)?.revision);
+            requireSameOwner(request, template.task, table.get(name)?.schedule, templates);
             const value = definePut(request, { template, current: table.get(name), nowMs: now() });
+            requireOwnUniqueKeys({ puts: [value], deletedNames: [] }, table, () => "task");
             return () => operations.run(operation, { $case: "putSchedule", value });
           }),
         );
@@ -126,6 +126,7 @@ export class Schedules {
           // A resend that was queued behind the original request only needs the original's result.
           requireThat(operations.isNew(operation), "operation.id", "was already used");
           const value = await defineSync(request, declared, { table, nowMs: now() });
+          requireOwnUniqueKeys(value, table, (one) => `schedules.${one}.task`);
           return () => operations.run(operation, { $case: "syncSchedules", value });
         });
       // Only a sync gives an owner new schedules, so the stale names are stable while its syncs are serialized.
@@ -271,14 +272,6 @@ export class Schedules {
   /** Serializes the changes of a schedule, and keeps it from firing meanwhile. */
   #serialize<T>(names: readonly string[], change: () => Promise<T>): Promise<T> {
     const changes = this.#changes;
-    // A sync has an entry for each of its names, but counts as one change.
-    if (
-      changes.size >= MAX_CHANGES_IN_FLIGHT &&
-      new Set(changes.values()).size >= MAX_CHANGES_IN_FLIGHT
-    ) {
-      const message = "too many schedule changes are in flight";
-      throw new QueueError("overloaded", message, { retryAfterMs: RETRY_AFTER_MS });
-    }
     const done = Promise.allSettled(names.flatMap((name) => changes.get(name) ?? [])).then(change);
     for (const name of names) {
       this.#clock.hold(name);

@@ -1,5 +1,5 @@
-// The cancelled and overdue attempts whose handlers may still be running under an ordered or debounce key. Every node
-// keeps the list as it applies the log, so a new leader holds the same keys. See leader/scheduler/key-holds.ts.
+// The cancelled and overdue attempts whose handlers may still be running under a key or a concurrency limit. Every node
+// keeps the list as it applies the log, so a new leader holds the same slots. See leader/scheduler/key-holds.ts.
 import { KEY_HOLD_MS, type QueueChange, type RunningTask } from "../../contract/worker-protocol.js";
 import type { Assignment, CommandBatch } from "../../gen/mesh/v1/command.js";
 import type { QueueTable } from "./queue-table.js";
@@ -12,22 +12,14 @@ export interface AbortedAttempt {
   readonly atMs: number;
 }
 
-type OrderedQueues = Pick<QueueTable, "isOrdered">;
-
-/** The concurrency key of a task in an ordered queue. */
-export function orderedKeyOf(
-  { queue, concurrencyKey }: Assignment,
-  queues: OrderedQueues,
-): string | undefined {
-  return queues.isOrdered(queue) ? concurrencyKey : undefined;
-}
+type Queues = Pick<QueueTable, "isOrdered" | "keepsSlot">;
 
 export class AbortedAttempts {
-  readonly #queues: OrderedQueues;
+  readonly #queues: Queues;
   /** By task ID, oldest first. None is older than KEY_HOLD_MS. */
   readonly #attempts = new Map<string, AbortedAttempt>();
 
-  constructor(queues: OrderedQueues) {
+  constructor(queues: Queues) {
     this.#queues = queues;
   }
 
@@ -43,9 +35,7 @@ export class AbortedAttempts {
       if (change.kind !== "cancelled" && change.kind !== "overdue") continue;
       const { running, taskId } = change;
       if (running === undefined) continue;
-      const { assignment } = running;
-      if ((assignment.debounceKey ?? orderedKeyOf(assignment, this.#queues)) === undefined)
-        continue;
+      if (!this.#isHeld(running.assignment, version)) continue;
       this.#attempts.delete(taskId);
       this.#attempts.set(taskId, { running, index, atMs });
     }
@@ -58,6 +48,14 @@ export class AbortedAttempts {
       if (attempt.atMs + KEY_HOLD_MS > atMs) break;
       this.#attempts.delete(taskId);
     }
+  }
+
+  #isHeld(assignment: Assignment, version: number): boolean {
+    if (version >= RULE.KEPT_SLOTS) return this.#queues.keepsSlot(assignment);
+    const { queue, concurrencyKey, debounceKey } = assignment;
+    return (
+      debounceKey !== undefined || (concurrencyKey !== undefined && this.#queues.isOrdered(queue))
+    );
   }
 
   toSnapshot(): AbortedAttempt[] {

@@ -164,7 +164,7 @@ export class LimitTable {
     for (const one of [...this.allOfKey(key), ...added.map((queue) => new Allowance(queue))]) {
       const isSelected = everywhere || queues.includes(one.queue);
       if (isSelected) one.change(command, atMs);
-      if (!(isSelected && removes) && hasSettings(one.limit)) kept.push(one);
+      if (!(isSelected && removes) && (one.limit.paused || hasLimits(one.limit))) kept.push(one);
     }
     this.#setKey(key, kept);
   }
@@ -183,6 +183,6 @@ export function appliesIn(allowance: Allowance, queue: string): boolean {
   return allowance.queue === queue || allowance.queue === ALL_QUEUES;
 }
 
-function hasSettings({ concurrency, rate, weight, paused }: Limit): boolean {
-  return concurrency > 0 || rate !== undefined || weight > 0 || paused;
+export function hasLimits({ concurrency, rate, weight }: Limit): boolean {
+  return concurrency > 0 || rate !== undefined || weight > 0;
 }

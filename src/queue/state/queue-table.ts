@@ -20,7 +20,7 @@ import {
   UNUSED_RATE,
 } from "./gcra.js";
 import { KeyRates } from "./key-rates.js";
-import { LimitTable } from "./limit-table.js";
+import { type Allowance, appliesIn, LimitTable } from "./limit-table.js";
 
 /** Beyond this limit, the leader rejects settings for a new queue, and applying them has no effect. */
 export const MAX_CONFIGURED_QUEUES = 10_000;
@@ -119,6 +119,20 @@ export class QueueTable {
 
   isOrdered(name: string): boolean {
     return this.limitsOf(name).perKey?.ordered === true;
+  }
+
+  /** Whether other tasks must wait until this one's handler has returned, even if its attempt ends earlier. */
+  keepsSlot(task: StartedTask & Pick<Assignment, "debounceKey">): boolean {
+    const { queue, type, concurrencyKey: key, uses, debounceKey } = task;
+    const { concurrency, perKey } = this.limitsOf(queue);
+    if (debounceKey !== undefined) return true;
+    if (concurrency > 0 && appliesTo(this.get(queue)?.onlyFor?.concurrency, type)) return true;
+    const isLimited = (one: Allowance | undefined): boolean => (one?.limit.concurrency ?? 0) > 0;
+    if (uses?.items.some(({ name }) => isLimited(this.limits.named.get(name))) === true)
+      return true;
+    if (key === undefined) return false;
+    if (perKey?.ordered === true || (perKey?.concurrency ?? 0) > 0) return true;
+    return this.limits.allOfKey(key).some((one) => isLimited(one) && appliesIn(one, queue));
   }
 
   /** @param type default: any */

@@ -10,7 +10,6 @@ import {
 import type { TaskReport } from "../../gen/mesh/v1/worker_service.js";
 import {
   type RunningTask,
-  BATCH_FAILED,
   isIsolated,
   REDIS_FULL,
   RESTARTED,
@@ -71,6 +70,13 @@ export interface EndingRules {
   readonly random: () => number;
 }
 
+/** A worker of 0.7.0 reports no error for a batch that has failed as a whole. */
+const BATCH_FAILURE = {
+  error: { name: "Error", message: "its batch failed: see the worker's log", stack: "" },
+  retryable: true,
+  timedOut: false,
+};
+
 export type Ending =
   | { readonly kind: "finish"; readonly finish: Finish }
   | { readonly kind: "release"; readonly release: Release };
@@ -101,7 +107,11 @@ export function endingOf(running: RunningTask, report: TaskReport, rules: Ending
       }
       return release(running, AttemptOutcome.HANDED_BACK, outcome.value, 0);
     case "batchFailed":
-      return release(running, AttemptOutcome.HANDED_BACK, BATCH_FAILED, 0);
+      return endingOf(
+        running,
+        { ...report, outcome: { $case: "failure", value: BATCH_FAILURE } },
+        rules,
+      );
     case "suspended":
       return endingOfSuspension(running, report, outcome.value, rules);
     case "lost":

@@ -10,7 +10,6 @@ import type { AttemptWhy, ConsideredNode, Reason } from "../../gen/mesh/v1/task_
 import type { DrainRecord } from "../state/drain-table.js";
 import { PROCESS_EXITED } from "../task/attempt-ending.js";
 import {
-  BATCH_FAILED,
   DISCONNECTED,
   LEASE_EXPIRED,
   causeText,
@@ -140,12 +139,6 @@ function describeHandBack(
   { workerId, startedAtMs, finishedAtMs, error }: AttemptRecord,
   drain: DrainRecord | undefined,
 ): { readonly code: string; readonly message: string } {
-  if (error === BATCH_FAILED) {
-    return {
-      code: "batch_failed",
-      message: `its whole batch failed on ${workerId}, which logged the error; the batch was split, and no attempt was used`,
-    };
-  }
   if (error === DISCONNECTED) {
     return {
       code: "worker_disconnected",

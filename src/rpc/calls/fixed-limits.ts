@@ -2,9 +2,13 @@
 
 /** Minimum time that a call is allowed to wait for sending before it is rejected as "overloaded". */
 export const CREDIT_WAIT_MS = 3_000;
-/** Maximum concurrent reads per caller. Listings and searches have a separate limit. */
+/** Maximum concurrent calls of one read operation per caller, and of one that lists or searches. */
 export const MAX_READS_IN_FLIGHT = 128;
 export const MAX_SCANS_IN_FLIGHT = 16;
+/** Maximum concurrent calls of any other operation per caller. Submissions and steps have credit instead. */
+export const MAX_WRITES_IN_FLIGHT = 256;
+/** Maximum waits for a task that each have a call of their own. Further ones share a watch. */
+export const MAX_LONG_POLLS = 500;
 
 /** Minimum timeout of a submission's attempt. */
 export const SUBMIT_ATTEMPT_TIMEOUT_MS = 1_500;

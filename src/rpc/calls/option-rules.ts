@@ -89,6 +89,20 @@ export function validateOptions(
   }
 }
 
+/**
+ * Rejects a filter's field that is present without a value, such as a tenant that is undefined.
+ * @param optional the fields that select nothing
+ * @throws RefusedError "invalid_field"
+ */
+export function requireValues(filter: unknown, ...optional: readonly string[]): void {
+  if (!isObject(filter)) throw invalidField("filter", "must be an object");
+  for (const [name, value] of Object.entries(filter) as [string, unknown][]) {
+    const isEmpty = [value].flat().some((one) => (one ?? "") === "");
+    if (isEmpty && !optional.includes(name))
+      throw invalidField(name, "is empty, which would match every task: give a value, or omit it");
+  }
+}
+
 /** @throws RefusedError "invalid_field" if a required option is missing */
 export function requireOptions<Options extends object>(
   rules: Rules<Options>,

@@ -44,6 +44,8 @@ export function scopeOf(grants: readonly Grant[], right: Right): QueueScope | un
   if (matchingGrants.length === 0) return undefined;
   const queues = matchingGrants.map((grant) => grant.queues);
   if (queues.includes(undefined)) return "all";
+  // Metrics name every queue and type.
+  if (right === "monitor") return undefined;
   return new Set(queues.flatMap((names) => names ?? []));
 }
 

@@ -145,8 +145,8 @@ export class HostInstance {
       case "report": {
         const attempt = this.attempts.open.get(message.number);
         if (attempt === undefined) break;
-        const { type, taskId } = attempt.assignment;
-        this.#finishedAttempts.set(message.number, { type, taskId });
+        const { type, taskId, queue } = attempt.assignment;
+        this.#finishedAttempts.set(message.number, { type, taskId, queue });
         if (this.#finishedAttempts.size > MAX_FINISHED_ATTEMPTS)
           this.#finishedAttempts.takeOldest();
         this.attempts.handle(message);

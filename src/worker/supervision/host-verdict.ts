@@ -73,9 +73,13 @@ export function verdictOf(evidence: HostEvidence): HostVerdict {
       results.set(number, failureOfCulprit(running, cause));
     } else {
       const lost = culprit === undefined && number <= startedThrough;
+      // The reason is stored with the task, so it must not name those of other queues.
+      const isNear = (one: TaskRef | undefined): boolean =>
+        one?.queue === attempts.get(number)?.queue;
+      const suspects = started.filter((one) => isNear(attempts.get(one)));
       const reason = lost
-        ? `the handler host exited while running ${typesOf(started, attempts)}: ${cause.description}`
-        : `the handler host exited: ${description}`;
+        ? `the handler host exited while running ${typesOf(suspects, attempts)}: ${cause.description}`
+        : `the handler host exited${culprit === undefined || isNear(culprit) ? `: ${description}` : " because of a task in another queue"}`;
       results.set(number, { kind: "handed-back", reason, lost });
     }
   }
@@ -164,4 +168,4 @@ function typesOf(
 }
 
 /** The task that some code belongs to. */
-export type TaskRef = Pick<TaskAssignment, "type" | "taskId">;
+export type TaskRef = Pick<TaskAssignment, "type" | "taskId" | "queue">;

@@ -195,6 +195,33 @@ describe("GET /events", () => {
   });
 });
 
+describe("an EventSource", () => {
+  const accept = { accept: "text/event-stream" };
+
+  it.for(["/events", "/tasks/01ARZ3NDEKTSV4RRFFQ69G5FAV/stream"])(
+    "is told to reconnect to %s while the mesh is unavailable",
+    async (path) => {
+      const { mesh: target, url } = await startListening({ retryForMs: 50 });
+      for (const node of target.nodes) node.kill();
+
+      const [source, other] = await Promise.all([
+        fetch(url + path, { headers: accept }),
+        fetch(url + path),
+      ]);
+
+      expect([source.status, other.status]).toEqual([200, 503]);
+      expect(source.headers.get("content-type")).toContain("text/event-stream");
+      expect(await source.text()).toMatch(/^retry: 1000\nevent: unavailable\ndata: .*"status":503/);
+    },
+  );
+
+  it("gets the status of a permanent error", async () => {
+    const { url } = await startListening();
+
+    expect((await fetch(`${url}/events?only=nothing`, { headers: accept })).status).toBe(422);
+  });
+});
+
 describe("an event id", () => {
   it.each([
     ["12-4", { index: 12, position: 5 }],

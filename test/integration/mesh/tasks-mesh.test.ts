@@ -52,7 +52,7 @@ describe("a submission", () => {
     const first = await mesh.http.call<SubmittedView>("POST", "/tasks", task);
     const second = await mesh.http.call<SubmittedView>("POST", "/tasks", task);
     const third = await mesh.http.call<SubmittedView>(
-      ...(["POST", "/tasks", { type: "note" }] as const),
+      ...(["POST", "/tasks", { type: "note", queue: "keyed" }] as const),
       { "idempotency-key": "order-17" },
     );
 

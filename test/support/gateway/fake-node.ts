@@ -332,6 +332,7 @@ export class FakeNode {
       handlerTrouble: "",
       certificateTrouble: "",
       blockingTypes: [],
+      homeQueues: [],
       reachability: WorkerReachability.DIRECT,
       clockAheadMs: 3,
       attachedBy: "",

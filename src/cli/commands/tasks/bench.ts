@@ -48,7 +48,7 @@ export function benchCommand(): Command {
     .integer("--clients <count>", "concurrent requests", 1, 1_000, 32)
     .integer("--batch <count>", "tasks per request", 1, 10_000, 1)
     .option("--type <type>", "task type", "process")
-    .option("--data <data>", "task data as JSON; anything else is sent as a string")
+    .option("--data <data>", "task data as JSON; plain words are sent as a string")
     .option("--queue <name>", "queue to use; it must have no waiting tasks", "bench")
     .action(bench);
 }

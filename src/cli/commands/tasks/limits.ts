@@ -98,11 +98,10 @@ export function limitCommand(): Command {
         callLimit(options, limitPath(name), { method: "PUT", body: changeOf(options) }),
       ),
     action("block", "hold back every task that uses a limit")
-      .argument("<time>", "for how long, such as 30s; 0 ends a block", durationParser("time"))
-      .action((name: string, forMs: number, options: ClientOptions) =>
-        callLimit(options, `${limitPath(name)}/block`, { method: "POST", body: { forMs } }),
-      ),
-    action("delete", "delete a limit; its tasks no longer wait for it").action(deleteLimit),
+      .argument("[time]", "for how long, such as 30s; 0 ends a block", durationParser("time"))
+      .option("--retry-after <header>", "instead of a time: a provider's Retry-After header")
+      .action(blockLimit),
+    action("delete", "delete a limit that no schedule or unfinished task uses").action(deleteLimit),
   ]);
 }
 
@@ -184,6 +183,18 @@ async function listLimits(options: ClientOptions): Promise<void> {
 async function callLimit(options: ClientOptions, path: string, call?: CallOptions): Promise<void> {
   const limit = await callGateway<NamedLimitJson>(gatewayOf(options), path, call);
   printOutput(options, limit, () => limitTable([limit]));
+}
+
+function blockLimit(
+  name: string,
+  forMs: number | undefined,
+  options: ClientOptions & { readonly retryAfter?: string },
+): Promise<void> {
+  const { retryAfter } = options;
+  if ((forMs === undefined) === (retryAfter === undefined))
+    throw usageError("give either a time, such as 30s, or --retry-after");
+  const body = { forMs, retryAfter };
+  return callLimit(options, `${limitPath(name)}/block`, { method: "POST", body });
 }
 
 async function deleteLimit(name: string, options: ClientOptions): Promise<void> {

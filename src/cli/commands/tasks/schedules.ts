@@ -57,6 +57,7 @@ interface ScheduleOptions extends ClientOptions {
   readonly onDead?: string | false;
   readonly skipMissed?: boolean;
   readonly paused?: boolean;
+  readonly takeOver?: boolean;
   readonly replace?: boolean;
   readonly pause?: boolean;
   readonly resume?: boolean;
@@ -136,7 +137,7 @@ export function scheduleCommand(): Command {
     .option("--no-limit", "remove the limit")
     .option("--timezone <zone>", "IANA name such as Europe/Berlin (default UTC)")
     .option("--type <type>", "task type")
-    .option("--data <data>", "task data as JSON; anything else is sent as a string")
+    .option("--data <data>", "task data as JSON; plain words are sent as a string")
     .option("--queue <name>", "task queue")
     .option("--concurrency-key <key>", "task concurrency key")
     .option("--uses <name=amount>", USES_HELP, parseUses)
@@ -147,6 +148,7 @@ export function scheduleCommand(): Command {
     .option("--no-skip-missed", "submit one task for all missed runs (default)")
     .option("--paused", "define the schedule as paused, until it is resumed or replaced")
     .option("--replace", "reset the fields that are not specified, instead of keeping them")
+    .option("--take-over", "also replace a schedule of another queue or concurrency key")
     .option("--pause", "pause the schedule, even if it is defined again")
     .option("--resume", "end any pause")
     .option("--run", "submit its task now, even if it is paused")
@@ -296,7 +298,9 @@ async function edit(
     paused: options.paused ?? (current?.paused === true || undefined),
     misfire: skipMissed === undefined ? current?.misfire : skipMissed ? "skip" : "once",
   };
-  return callGateway(gateway, path, { method: "PUT", body });
+  // A change of single fields is meant for the schedule that exists.
+  const takeOver = options.takeOver === true || !isDefinition ? "true" : undefined;
+  return callGateway(gateway, path + queryStringOf({ takeOver }), { method: "PUT", body });
 }
 
 async function find(gateway: GatewayClient, path: string): Promise<ScheduleJson | undefined> {

@@ -68,7 +68,7 @@ function useOutput({ id, payloadHidden, finishedAt }: TaskJson): readonly Part[]
         parts.value = withItem(parts.value, item);
       });
       source.addEventListener("end", disconnect);
-      // An EventSource gives up after a 503.
+      // An EventSource gives up after a proxy's 502.
       source.addEventListener("error", () => {
         disconnect();
         timer = setTimeout(connect, RECONNECT_MS);

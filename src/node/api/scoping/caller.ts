@@ -2,6 +2,7 @@
 // rejected with an explanation.
 import { createHash } from "node:crypto";
 import { HIDDEN_PAYLOAD, type QueueScope } from "../../../security/access/grants.js";
+import { visibleMessage } from "../../../security/access/visibility.js";
 import type { Operation } from "../../../gen/mesh/v1/operation.js";
 import type { Task, TypeDefaults } from "../../../gen/mesh/v1/task.js";
 import { TaskFilter } from "../../../gen/mesh/v1/task_selection.js";
@@ -59,6 +60,10 @@ export class ScopedCaller {
   get queues(): readonly string[] | undefined {
     const { queues } = this.#scope;
     return queues === "all" ? undefined : [...queues];
+  }
+
+  get scope(): QueueScope {
+    return this.#scope.queues;
   }
 
   canAccess(queue: string): boolean {
@@ -182,6 +187,20 @@ export class ScopedCaller {
   /** Marks a task whose payload the caller may see, because it came with this call. */
   markOwnTask(task: Task): void {
     this.#ownTasks.add(task);
+  }
+
+  /** Removes the names of other queues' types from an error. */
+  visibleError(error: unknown): unknown {
+    if (!(error instanceof QueueError) || this.scope === "all") return error;
+    const message = visibleMessage(error);
+    return message === error.message
+      ? error
+      : new QueueError(error.code, message, { ...(error.field && { field: error.field }) });
+  }
+
+  /** Like `visibleError`, for a problem or a reason within a response. */
+  withVisibleMessage<T extends { readonly code: string; readonly message: string }>(problem: T): T {
+    return this.scope === "all" ? problem : { ...problem, message: visibleMessage(problem) };
   }
 
   /** Removes hidden payloads from a response. Any object with data and a queue is treated as a task. */

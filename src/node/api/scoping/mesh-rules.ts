@@ -4,6 +4,7 @@ import type { Queue } from "../../../gen/mesh/v1/queue_service.js";
 import type { ScheduleState } from "../../../gen/mesh/v1/schedule.js";
 import { QueueError } from "../../../contract/errors.js";
 import { combinedSeries } from "../../../queue/statistics/combined-series.js";
+import { visibleCluster, visibleWorkers } from "../../../security/access/visibility.js";
 import type { ScopedCaller, CallOperation, ScopeRules } from "./caller.js";
 
 const DEFAULT_PAGE_SIZE = 100;
@@ -47,7 +48,15 @@ export const MESH_RULES = {
     return { limits: limits.filter(({ name }) => caller.canAccess(name)) };
   },
   // The leader rejects each transaction separately, because one call carries those of many callers.
-  transact: (request, caller, callOperation) => callOperation("transact", caller.restrict(request)),
+  transact: async (request, caller, callOperation) => {
+    const response = await callOperation("transact", caller.restrict(request));
+    const results = response.results.map((result) =>
+      result.rejected
+        ? { ...result, rejected: caller.withVisibleMessage(result.rejected) }
+        : result,
+    );
+    return { ...response, results };
+  },
   putSchedule: async (request, caller, callOperation) => {
     const task = request.task && caller.inOwnQueue(request.task, "task.queue");
     const { name } = request;
@@ -106,12 +115,13 @@ export const MESH_RULES = {
   },
   // Every reader may see the totals of the mesh.
   getCluster: async (request, caller, callOperation) => {
-    const response = await callOperation("getCluster", request);
+    const response = visibleCluster(await callOperation("getCluster", request), caller.scope);
     const { counts } = response;
     if (counts === undefined) return response;
     const queues = counts.queues.filter(({ name }) => caller.canAccess(name));
     return { ...response, counts: { ...counts, queues } };
   },
+  watchCluster: (message, caller) => visibleCluster(message, caller.scope),
   // The reader filters before it truncates, so that other queues neither displace commands nor are counted.
   readRaftLog: (request, caller, callOperation) =>
     callOperation("readRaftLog", caller.restrict(request)),
@@ -119,9 +129,9 @@ export const MESH_RULES = {
     const response = await callOperation("listWorkers", request);
     if (caller.queues === undefined) return response;
     const { coverage } = response;
-    const workers = visibleWorkers(response.workers, caller);
+    const workers = visibleWorkers(response.workers, caller.scope);
     if (coverage === undefined) return { ...response, workers };
-    const departed = visibleWorkers(coverage.departed, caller);
+    const departed = visibleWorkers(coverage.departed, caller.scope);
     const visibleTypes = new Set([...workers, ...departed].flatMap(({ types }) => types));
     const types = coverage.types.filter((type) => visibleTypes.has(type));
     const unserved = coverage.unserved.filter(({ queue }) => caller.canAccess(queue));
@@ -157,14 +167,6 @@ function inScope<T extends Pick<PauseKeyRequest, "queue" | "within">>(
 ): T {
   if (request.queue !== "") caller.requireQueue(request.queue);
   return caller.restrict(request);
-}
-
-/** A worker that names no queue serves all. */
-function visibleWorkers<T extends { queues: string[] }>(workers: T[], caller: ScopedCaller): T[] {
-  return workers.flatMap((worker) => {
-    const queues = worker.queues.filter((queue) => caller.canAccess(queue));
-    return queues.length > 0 || worker.queues.length === 0 ? { ...worker, queues } : [];
-  });
 }
 
 function isVisibleTo({ schedule }: ScheduleState, caller: ScopedCaller): boolean {

@@ -103,6 +103,11 @@ export const TASK_RULES = {
     });
     return { ...page, results };
   },
+  whyTask: async (request, caller, callOperation) => {
+    if (request.id !== "") await caller.requireTask(request.id);
+    const why = await callOperation("whyTask", request);
+    return { ...why, reasons: why.reasons.map((reason) => caller.withVisibleMessage(reason)) };
+  },
   cancelTask: async (request, caller, callOperation) => {
     if (request.id !== "") await caller.requireTask(request.id);
     return callOperation(
@@ -290,9 +295,8 @@ function scopeResult(
     const { value } = result.outcome;
     if (value.code === "gone" && caller.queues !== undefined)
       return rejectedResult(goneError(item));
-    return {
-      outcome: { $case: "refused", value: { ...value, message: restoreIds(value.message) } },
-    };
+    const problem = caller.withVisibleMessage({ ...value, message: restoreIds(value.message) });
+    return { outcome: { $case: "refused", value: problem } };
   }
   if (result.outcome.$case === "like") return result;
   try {

@@ -1,8 +1,8 @@
-// Removes a concurrency key with its schedules, tasks and settings. A key can have any number of tasks, so each call
+// Removes a concurrency key with its schedules, tasks and settings, and the children and alerts of those tasks. A key can have any number of tasks, so each call
 // does one part and returns a cursor. The mesh keeps no state in between, and a removal can start again at any time.
 import { randomUUID } from "node:crypto";
 import { QueueError } from "../../../contract/errors.js";
-import { isTerminal } from "../../../contract/resources/task.js";
+import { isTerminal, UNFINISHED_STATUSES } from "../../../contract/resources/task.js";
 import type { RemoveKeyRequest, RemoveKeyResponse } from "../../../gen/mesh/v1/limit.js";
 import {
   type ChangeTasksRequest,
@@ -13,19 +13,22 @@ import {
 import { ListTasksRequest, type ListTasksResponse } from "../../../gen/mesh/v1/task_service.js";
 import { newOperation } from "../../../rpc/transport/operation-id.js";
 import { checkKeyScope } from "../../controls/limit-controls.js";
+import { definitionOf, type RunState } from "../../redis/records/run-state.js";
+import { comesFrom } from "../../task/source-keys.js";
 import type { QueueLeader } from "../leader.js";
 
 /** The pause keeps the backlog from running while it is being cancelled. A removal that fails keeps the settings. */
-const STAGES = ["pause", "schedules", "cancel", "delete", "check", "settings"] as const;
+const STAGES = ["shared", "pause", "schedules", "cancel", "delete", "check", "settings"] as const;
 type Stage = (typeof STAGES)[number];
 
 const SCHEDULES_PER_CALL = 100;
 const TASKS_PER_CHECK = 100;
 
 export interface KeyRemovalParts {
-  readonly leader: Pick<QueueLeader, "limits" | "schedules" | "operations">;
+  readonly leader: Pick<QueueLeader, "limits" | "schedules" | "operations" | "submissions">;
   readonly changeTasks: (request: ChangeTasksRequest) => Promise<ChangeTasksResponse>;
   readonly listTasks: (request: ListTasksRequest) => Promise<ListTasksResponse>;
+  readonly getStates: (ids: readonly string[]) => Promise<ReadonlyMap<string, RunState>>;
 }
 
 /** What a call has deleted. Its stage continues at `cursor`, or is done if that is undefined. */
@@ -53,18 +56,21 @@ export async function removeKey(
 }
 
 async function runStage(
-  { leader, changeTasks, listTasks }: KeyRemovalParts,
+  parts: KeyRemovalParts,
   stage: Stage,
   request: RemoveKeyRequest,
 ): Promise<Progress> {
+  const { leader, changeTasks, listTasks } = parts;
   const { key, queues, everywhere } = checkKeyScope(request);
   const { cursor, operation, within } = request;
   const noFilter = TaskFilter.decode(new Uint8Array());
-  const filter = { ...noFilter, concurrencyKey: key, queues: everywhere ? [] : queues };
+  const filter = { ...noFilter, sourceKey: key, queues: everywhere ? [] : queues };
   const change = { filter, cursor, operation, within, limit: 0 };
   switch (stage) {
+    case "shared":
+      return rejectSharedTasks(parts, filter, request);
     case "pause":
-      await leader.limits.pauseKey(request);
+      await leader.limits.pauseKeyForRemoval(request);
       return {};
     case "schedules":
       return deleteSchedules(leader, filter, request);
@@ -96,6 +102,28 @@ async function runStage(
   }
 }
 
+/** Cancelling a child that another tenant's workflow also waits for would fail that workflow. */
+async function rejectSharedTasks(
+  { listTasks, getStates }: KeyRemovalParts,
+  filter: TaskFilter,
+  { key, cursor }: RemoveKeyRequest,
+): Promise<Progress> {
+  const page = await listTasks({
+    ...ListTasksRequest.decode(new Uint8Array()),
+    ...{ filter: { ...filter, statuses: UNFINISHED_STATUSES }, cursor, limit: TASKS_PER_CHECK },
+    linearizable: true,
+  });
+  const keyed = page.tasks.filter(({ uniqueKey }) => uniqueKey !== "").map(({ id }) => id);
+  for (const [id, { options }] of await getStates(keyed)) {
+    const adopters = (await getStates(options.adopters ?? [])).values();
+    if (!adopters.some((one) => !isTerminal(one.status) && !comesFrom(definitionOf(one), key)))
+      continue;
+    const message = `the key ${key} shares task ${id} with another tenant's task: cancel it, or remove the key once it has finished`;
+    throw new QueueError("not_deletable", message, { field: "key" });
+  }
+  return { cursor: page.nextCursor || undefined };
+}
+
 async function deleteSchedules(
   { schedules, operations }: KeyRemovalParts["leader"],
   { queues }: TaskFilter,
@@ -108,10 +136,18 @@ async function deleteSchedules(
       (task) => task.concurrencyKey === key && (!queues.length || queues.includes(task.queue)),
     )
     .slice(0, SCHEDULES_PER_CALL);
-  const remove = (name: string): Promise<unknown> =>
-    schedules.delete({ name, operation: newOperation(operations.nowMs(), randomUUID()) });
-  await Promise.all(names.map(remove));
-  return { schedules: names.length, cursor: names.length < SCHEDULES_PER_CALL ? undefined : "" };
+  const remove = async (name: string): Promise<boolean> => {
+    try {
+      await schedules.delete({ name, operation: newOperation(operations.nowMs(), randomUUID()) });
+      return true;
+    } catch (error) {
+      // A concurrent call has deleted it.
+      if (error instanceof QueueError && error.code === "not_found") return false;
+      throw error;
+    }
+  };
+  const deleted = (await Promise.all(names.map(remove))).filter(Boolean);
+  return { schedules: deleted.length, cursor: names.length < SCHEDULES_PER_CALL ? undefined : "" };
 }
 
 function remainingError(key: string, id: string): QueueError {

@@ -33,6 +33,7 @@ import {
 } from "../../redis/steps/retry-rules.js";
 import { throwApiError } from "../../redis/api-errors.js";
 import type { QueueLeader } from "../leader.js";
+import { isForeign } from "../requests/key-owners.js";
 import { inferRejection, type RejectedChange, rejectionError } from "./task-rejections.js";
 import { REJECTION } from "../../redis/records/layouts.js";
 
@@ -95,7 +96,8 @@ export class TaskChanges {
     const { operations } = this.#options.leadership.requireLeader();
     if (fromStep !== undefined) checkFromStep(fromStep, dependents);
     const states = await this.#read((reader) => reader.getStates([id]));
-    const rejection = (await this.#supersededAmong(states)).get(id);
+    const rejection =
+      (await this.#supersededAmong(states)).get(id) ?? this.#deletedLimitError(states.get(id));
     const ancestors = await this.ancestorsOf(
       [id, ...(family.failed?.descendantIds ?? [])],
       request,
@@ -201,6 +203,8 @@ export class TaskChanges {
     if (ids.length === 0) return rejected;
     const states = await this.#read((reader) => reader.getStates(ids));
     for (const id of (await this.#supersededAmong(states)).keys()) rejected.set(id, "superseded");
+    for (const [id, state] of states)
+      if (this.#deletedLimitError(state)) rejected.set(id, "limit-deleted");
     const forward = [...states].filter(([, { options }]) => options.rollback?.isActive !== true);
     const parents = await this.#read((reader) => rolledBackParents(reader, forward));
     for (const id of parents.keys()) rejected.set(id, "parent-rolled-back");
@@ -300,6 +304,17 @@ export class TaskChanges {
     throw rejectionError(rejection, change, response);
   }
 
+  /** A failed task does not keep its limits from being deleted, and would run without them. */
+  #deletedLimitError(state: RunState | undefined): QueueError | undefined {
+    if (state === undefined || !FAILED_STATUSES.includes(state.status)) return undefined;
+    const { limits } = this.#options.leadership.requireLeader();
+    const { id, uses } = definitionOf(state);
+    const name = uses?.items.find((one) => !limits.has(one.name))?.name;
+    if (name === undefined) return undefined;
+    const message = `task ${id} uses the limit ${name}, which was deleted: set that limit again before you retry it`;
+    return new QueueError("not_retryable", message, { field: "uses" });
+  }
+
   /**
    * The error for each task that a later one has replaced. A listed task's framework reports that. For a failed
    * debounced task, it is a newer task of its key that has completed: a retry would overwrite that task's work with
@@ -313,7 +328,8 @@ export class TaskChanges {
     await this.#read(async (reader) => {
       const lookups = Array.from(states, async ([id, state]) => {
         if (isReplaced(state)) errors.set(id, replacedError(id));
-        const { debounce, queue, type } = definitionOf(state);
+        const definition = definitionOf(state);
+        const { debounce, queue, type } = definition;
         if (debounce === undefined || !FAILED_STATUSES.includes(state.status)) return;
         if (state.options.rollback?.isActive === true) return;
         const { ids: newest } = await reader.listIds({
@@ -324,8 +340,9 @@ export class TaskChanges {
           limit: 1,
           waitLimitMs: Infinity,
         });
-        for (const [other, { sequence }] of await reader.getStates(newest)) {
-          if (sequence > state.sequence) errors.set(id, supersededError(id, other));
+        for (const [other, later] of await reader.getStates(newest)) {
+          if (later.sequence > state.sequence && !isForeign(definition, definitionOf(later)))
+            errors.set(id, supersededError(id, other));
         }
       });
       await Promise.all(lookups);

@@ -8,12 +8,19 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { notLeaderError, QueueError } from "../../../contract/errors.js";
 import { itemError } from "../../../contract/input/atomic-batch.js";
-import type { Change } from "../../../gen/mesh/v1/transaction.js";
 import type { Command } from "../../../gen/mesh/v1/command.js";
 import { OnDependencyFailure, type TaskDefinition, TaskStatus } from "../../../gen/mesh/v1/task.js";
 import type { SubmitTaskResult, SubmitTasksRequest } from "../../../gen/mesh/v1/task_service.js";
-import { idempotencyKeyOf, keyRecordOf, uniqueKeyOf } from "../../state/definition-rules.js";
-import { innerKind } from "../../state/operation-steps.js";
+import { idempotencyKeyOf, keyRecordOf } from "../../state/definition-rules.js";
+import {
+  allKeysOf,
+  ConflictWatch,
+  conflictError,
+  idempotencyName,
+  keysOf,
+  uniqueName,
+} from "./conflict-watch.js";
+import { holderOf, type KeyHolder, requireMatchable } from "./key-owners.js";
 import {
   type CommitResult,
   type Deduplicator,
@@ -22,8 +29,7 @@ import {
   type LookupResult,
   readGroups,
 } from "./deduplicator.js";
-import { usesErrorOf } from "../../controls/limit-controls.js";
-import type { QueueTable } from "../../state/queue-table.js";
+import type { LimitUsers } from "../../controls/limit-users.js";
 import type { EntryProposer } from "../scheduler/entry-proposer.js";
 import type { WholeSubmit } from "../scheduler/outgoing-commands.js";
 import { SimilarTasks, type SubmissionResponses } from "./submission-responses.js";
@@ -39,7 +45,7 @@ export interface AtomicBatchesParts extends Pick<
   "definitions" | "progress" | "now"
 > {
   readonly proposer: Pick<EntryProposer, "isClosed" | "lastExpiry" | "lastIndex">;
-  readonly queues: Pick<QueueTable, "limits">;
+  readonly limitUsers: Pick<LimitUsers, "errorOf">;
   readonly deduplicator: Deduplicator;
   readonly responses: SubmissionResponses;
   /** Registers the tasks as in flight, and commits them in one entry. */
@@ -83,10 +89,11 @@ export class AtomicBatches {
   ): Promise<SubmitTaskResult[]> {
     const { deduplicator, definitions, proposer, now } = this.#parts;
     await deduplicator.waitForRedis(items, request.resend);
-    const keys = needsExactKeys(request, items) ? items.flatMap(keysOf) : [];
+    const isExact = needsExactKeys(request, items) && items.some((item) => keysOf(item).length > 0);
+    const isWatched = isExact || items.some(({ exclusiveKeys }) => exclusiveKeys);
     const deadlineMs = now() + CONFLICT_TIMEOUT_MS;
     do {
-      const watch = keys.length === 0 ? undefined : new ConflictWatch(keys);
+      const watch = isWatched ? new ConflictWatch(items, isExact) : undefined;
       if (watch !== undefined) this.#watches.add(watch);
       try {
         const results = await this.#attempt(request, items, watch, guard);
@@ -129,6 +136,7 @@ export class AtomicBatches {
     if (items.some((item) => deduplicator.findInFlight(item) !== undefined)) return undefined;
     const { matches, keyRecords } = this.#match(items, lookup);
     const existing = await this.#readExisting(request, items, matches);
+    await this.#requireMatchable(request, items, matches, existing, lookup);
 
     // Do not await between here and the proposal, so that no other submission can interleave.
     const isNewlyKnown = (match: Match): boolean =>
@@ -216,10 +224,11 @@ export class AtomicBatches {
 
   /** Reads the matched tasks before the proposal, because one that is gone rejects the batch. */
   async #readExisting(
-    { brief, resend, within }: SubmitTasksRequest,
+    request: SubmitTasksRequest,
     items: readonly TaskDefinition[],
     matches: readonly Match[],
   ): Promise<ExistingResults> {
+    const { brief, resend, within } = request;
     const { responses } = this.#parts;
     const neededIds = new Set(
       matches.flatMap((one) => (one.kind === "new" ? one.definition.after : [])),
@@ -242,6 +251,7 @@ export class AtomicBatches {
             { isResend: true, isBrief: true },
           );
         });
+      requireMatchable(item, request.items[0], holderOf(result));
       const queue = result.outcome?.$case === "submitted" ? result.outcome.value.task?.queue : "";
       if (within === undefined || within.queues.includes(queue ?? "")) return result;
       throw new QueueError("gone", "it matches a task outside the queues in within");
@@ -267,6 +277,44 @@ export class AtomicBatches {
   }
 
   /**
+   * Checks the matches that `#readExisting` has not: those among the items, and those that only Redis makes.
+   * @throws QueueError naming the first item that may not have its key
+   */
+  async #requireMatchable(
+    request: SubmitTasksRequest,
+    items: readonly TaskDefinition[],
+    matches: readonly Match[],
+    existing: ExistingResults,
+    lookup: LookupResult,
+  ): Promise<void> {
+    const newItems = matches.flatMap((match) => (match.kind === "new" ? match.definition : []));
+    const stored = await this.#parts.deduplicator.holdersOf(newItems, lookup);
+    if (stored === undefined) throw keysUnavailableError();
+    const firstByKey = new Map<string, TaskDefinition>();
+    const holdersOf = (
+      item: TaskDefinition,
+      match: Match | undefined,
+    ): (KeyHolder | undefined)[] => {
+      if (match?.kind === "new")
+        return [
+          stored.get(item.id),
+          ...allKeysOf(item).map((key) => firstByKey.getOrInsert(key, item)),
+        ];
+      if (match?.kind !== "repeat") return [];
+      const { first } = match;
+      return [first.kind === "new" ? first.definition : holderOf(existing.get(first.position))];
+    };
+    for (const [position, item] of items.entries()) {
+      try {
+        for (const holder of holdersOf(item, matches[position]))
+          requireMatchable(item, request.items[0], holder);
+      } catch (error) {
+        throw itemError(position, error);
+      }
+    }
+  }
+
+  /**
    * The tasks to create. Their dependencies on items are replaced with the tasks that those resolve to.
    * @throws QueueError naming the first item whose keys or dependencies cannot be verified
    */
@@ -289,7 +337,7 @@ export class AtomicBatches {
           });
           const task = ids.length === 0 ? item : { ...item, after: [...new Set(ids)] };
           const rejection =
-            usesErrorOf(this.#parts.queues.limits, task) ??
+            this.#parts.limitUsers.errorOf(task) ??
             this.#parts.deduplicator.rejectionOf(task, lookup, verifiedIds);
           if (rejection !== undefined) throw rejection;
           tasks.push(task);
@@ -399,67 +447,6 @@ function needsExactKeys({ within }: SubmitTasksRequest, items: readonly TaskDefi
   return items.some((item) => dependencies.has(item.id) && keysOf(item).length > 0);
 }
 
-// The prefixes separate the two kinds of key from each other and from IDs.
-const idempotencyName = (task: TaskDefinition): string => `i:${idempotencyKeyOf(task)}`;
-const uniqueName = (task: TaskDefinition): string => `u:${uniqueKeyOf(task)}`;
-
-function keysOf(task: TaskDefinition): string[] {
-  const keys = task.idempotencyKey === "" ? [] : [idempotencyName(task)];
-  return task.uniqueKey === "" ? keys : [...keys, uniqueName(task)];
-}
-
 function keysUnavailableError(): QueueError {
   return new QueueError("redis_unavailable", "Redis is needed to look up the keys", RETRY);
-}
-
-function conflictError(): QueueError {
-  const message = "not accepted: other calls changed the keys or dependencies of the atomic batch";
-  return new QueueError("overloaded", message, RETRY);
-}
-
-/** Observes the entries that are proposed after a batch has begun to look up its keys. */
-class ConflictWatch {
-  /** The error with which `check` has withdrawn the batch. */
-  error: QueueError | undefined;
-  readonly #keys: ReadonlySet<string>;
-  readonly #deletedIds = new Set<string>();
-  #mayBeTaken = false;
-
-  constructor(keys: readonly string[]) {
-    this.#keys = new Set(keys);
-  }
-
-  /** Every command that can give a task a key or delete a task must be handled here. */
-  see(command: Command): void {
-    const kind = innerKind(command);
-    if (kind?.$case === "submit") {
-      const isWatched = (key: string): boolean => this.#keys.has(key);
-      this.#mayBeTaken ||= kind.value.tasks.some((task) => keysOf(task).some(isWatched));
-    } else if (kind?.$case === "retry") {
-      // A retried task reacquires its unique key, which the command does not show.
-      this.#mayBeTaken = true;
-    } else if (kind?.$case === "drop") {
-      for (const id of kind.value.taskIds) this.#deletedIds.add(id);
-    } else if (kind?.$case === "transact") {
-      for (const { changes } of kind.value.transactions) this.#seeChanges(changes);
-    }
-  }
-
-  /** A task that is deleted by its key or its age cannot be identified here. */
-  #seeChanges(changes: readonly Change[]): void {
-    for (const { kind } of changes) {
-      if (kind?.$case === "branch") this.#seeChanges(kind.value.changes);
-      else if (kind?.$case === "delete") this.#deletedIds.add(kind.value.task?.id ?? "");
-      else if (kind?.$case === "submit" && kind.value.task?.$case === "definition")
-        this.#mayBeTaken ||= keysOf(kind.value.task.value).some((key) => this.#keys.has(key));
-    }
-  }
-
-  /** Returns an error if the lookup may be out of date. */
-  check(dependencies: readonly string[]): QueueError | undefined {
-    if (this.#mayBeTaken || dependencies.some((id) => this.#deletedIds.has(id))) {
-      this.error = conflictError();
-    }
-    return this.error;
-  }
 }

@@ -1,6 +1,7 @@
 // Detects duplicate submissions. It checks those in flight, then the recent log, and then Redis if necessary.
 import { encodeTime } from "ulid";
-import { KeyScope, type TaskDefinition } from "../../../gen/mesh/v1/task.js";
+import { KeyScope, type Task, type TaskDefinition } from "../../../gen/mesh/v1/task.js";
+import { UNFINISHED_STATUSES } from "../../../contract/resources/task.js";
 import { QueueError } from "../../../contract/errors.js";
 import { isRedisFailure } from "../../redis/errors.js";
 import { resendKeys } from "../../redis/keys.js";
@@ -20,6 +21,7 @@ export type SubmissionReader = Pick<
   | "existing"
   | "idempotent"
   | "typesOf"
+  | "list"
 >;
 
 /** Reports how much of the log Redis has applied. */
@@ -291,6 +293,32 @@ export class Deduplicator {
       else exists.set(id, storedIds.has(id));
     }
     return exists;
+  }
+
+  /**
+   * By submission ID: the task that Redis would merge it into, let it follow or let its parent adopt. Undefined if Redis
+   * is unavailable.
+   */
+  async holdersOf(
+    definitions: readonly TaskDefinition[],
+    { uniqueKeyOwners }: LookupResult,
+  ): Promise<ReadonlyMap<string, Task | undefined> | undefined> {
+    const { reader } = this.#parts;
+    const holderOf = async (task: TaskDefinition): Promise<Task | undefined> => {
+      if (task.debounce === undefined)
+        return reader.getTask(uniqueKeyOwners?.get(uniqueKeyOf(task)) ?? "");
+      const filter = { debounceKey: task.debounce.key, queues: [task.queue], types: [task.type] };
+      return (await reader.list({ ...filter, statuses: UNFINISHED_STATUSES, limit: 1 })).tasks[0];
+    };
+    const mayMatch = (task: TaskDefinition): boolean =>
+      task.debounce !== undefined || uniqueKeyOwners?.has(uniqueKeyOf(task)) === true;
+    const holders = new Map<string, Task | undefined>();
+    for (const group of readGroups(definitions.filter(mayMatch))) {
+      const tasks = await this.#read(() => Promise.all(group.map(holderOf)));
+      if (tasks === undefined) return undefined;
+      for (const [at, { id }] of group.entries()) holders.set(id, tasks[at]);
+    }
+    return holders;
   }
 
   /** Returns the task in flight that a submission duplicates, if any. */

@@ -128,11 +128,7 @@ export class SubmissionResponses {
         const task = taskFromLog({ ...submitted, id: existing.id }, undefined, this.#parts.now());
         return { outcome: { $case: "submitted", value: { task, created: false, index } } };
       }
-      throw new QueueError(
-        "gone",
-        `this was already submitted as task ${existing.id}, which has finished and been removed; use another key to run it again`,
-        { field: submitted.id === existing.id ? "id" : "idempotencyKey" },
-      );
+      throw goneError(submitted.id === existing.id ? "id" : "idempotencyKey");
     }
     const fromLog = existing.definition && this.#fromLog(existing.definition);
     const task = stored === "unavailable" || stored === undefined ? fromLog : stored;
@@ -169,6 +165,12 @@ export class SubmissionResponses {
       return "unavailable";
     }
   }
+}
+
+/** It does not name the task, whose owner is no longer known. */
+function goneError(field: string): QueueError {
+  const message = `this ${field} was already used for a task that has finished and been removed; use another one to run it again`;
+  return new QueueError("gone", message, { field });
 }
 
 /**

@@ -13,7 +13,7 @@ import type { Writer } from "../../../gen/mesh/v1/writer.js";
 import { attemptFinishedError, expiredError, QueueError } from "../../../contract/errors.js";
 import { approximateTaskBytes, ITEM_CREDIT_BYTES } from "../../../contract/input/request-limits.js";
 import { WRITER_FIELD } from "../../../contract/worker-protocol.js";
-import { usesErrorOf } from "../../controls/limit-controls.js";
+import { LimitUsers } from "../../controls/limit-users.js";
 import type { QueueTable } from "../../state/queue-table.js";
 import { isRedisFailure } from "../../redis/errors.js";
 import {
@@ -42,6 +42,7 @@ import {
   type CommitResult,
   readGroups,
 } from "./deduplicator.js";
+import { foreignKeyError, holderOf, requireMatchable } from "./key-owners.js";
 import type { KnownTypes } from "./known-types.js";
 import type { TypeDeclarations } from "./type-declarations.js";
 import {
@@ -73,7 +74,7 @@ export interface SubmissionParts extends DeduplicatorParts, SubmissionResponsesP
   readonly queues: Pick<QueueTable, "limits">;
   readonly defaults: SubmissionDefaults;
   readonly types: Pick<KnownTypes, "waitForWorkers" | "accepts" | "rejectionMessage">;
-  readonly declarations: Pick<TypeDeclarations, "withDefaults">;
+  readonly declarations: Pick<TypeDeclarations, "withDefaults" | "routeAlert">;
   /** Called for each valid submission, before it is proposed. */
   readonly onAccepted: (request: SubmitTaskRequest) => void;
   /** Fences up to this index are from before a recovery. Default: there was none. */
@@ -127,6 +128,7 @@ const INTERRUPTION_CODES: ReadonlySet<string> = new Set([
 
 export class Submissions {
   readonly atomicBatches: AtomicBatches;
+  readonly limitUsers: LimitUsers;
   readonly #parts: SubmissionParts;
   readonly #deduplicator: Deduplicator;
   readonly #responses: SubmissionResponses;
@@ -135,10 +137,12 @@ export class Submissions {
     this.#parts = parts;
     this.#deduplicator = new Deduplicator(parts);
     this.#responses = new SubmissionResponses(parts);
+    this.limitUsers = new LimitUsers(parts.queues.limits);
     this.atomicBatches = new AtomicBatches({
       ...parts,
       deduplicator: this.#deduplicator,
       responses: this.#responses,
+      limitUsers: this.limitUsers,
       propose: (tasks, whole) => {
         const items = tasks.map((definition) => ({ definition, existing: undefined }));
         return this.#proposeNew(items, whole).proposed;
@@ -332,7 +336,7 @@ export class Submissions {
   async define(submitted: SubmitTaskRequest): Promise<TaskDefinition> {
     await this.#parts.types.waitForWorkers([submitted]);
     const definition = this.#define(submitted, this.#parts.now());
-    const error = usesErrorOf(this.#parts.queues.limits, definition);
+    const error = this.limitUsers.errorOf(definition);
     if (error !== undefined) throw error;
     return definition;
   }
@@ -345,8 +349,8 @@ export class Submissions {
 
   /** The alert of a submission, if it has one. @throws QueueError "invalid_field", "forbidden" */
   alertOf(request: SubmitTaskRequest): TaskDefinition | undefined {
-    const { onDead } = this.#parts.declarations.withDefaults(request);
-    return onDead && this.#defineAlert(onDead);
+    const { onDead, queue } = this.#parts.declarations.withDefaults(request);
+    return onDead && this.#defineAlert(this.#parts.declarations.routeAlert(onDead, queue));
   }
 
   #defineAlert(onDead: TypeDefaults): TaskDefinition {
@@ -371,7 +375,7 @@ export class Submissions {
     const { parentFence = Infinity } = submitted;
     if (parentFence <= recoveredIndex) throw attemptFinishedError(definition.parent, parentFence);
     this.#requireKnown(submitted, definition, "type");
-    const { onDead } = request;
+    const onDead = request.onDead && declarations.routeAlert(request.onDead, definition.queue);
     if (onDead !== undefined) {
       const alertRequest = alertRequestOf(onDead);
       definition.alert = this.#defineAlert(onDead);
@@ -411,7 +415,7 @@ export class Submissions {
       const rejection =
         item.existing === undefined
           ? (endedAttemptError(this.#parts, call.request.items[item.position]) ??
-            usesErrorOf(this.#parts.queues.limits, definition) ??
+            this.limitUsers.errorOf(definition) ??
             this.#lookupRejectionOf(item, lookup, call) ??
             this.#memoryRejectionOf(item, call))
           : undefined;
@@ -481,6 +485,7 @@ export class Submissions {
     const committed = items.some(({ guard }) => guard !== undefined)
       ? this.#submitGuarded(items, resolvedIds)
       : proposer.submit(tasks, whole);
+    this.limitUsers.track(tasks, committed);
     // Whether a submission with a unique or debounce key created a task is known only after Redis has applied it.
     const keyed = tasks.filter(mayMatchExisting);
     if (keyed.length === 0) return { index: await committed, resolvedIds };
@@ -492,7 +497,7 @@ export class Submissions {
     for (const task of keyed.filter(({ id }) => !resolvedIds.has(id))) {
       const resolvedId = existingIds.get(task.id) ?? (isApplied ? undefined : outcomeUnknown());
       if (resolvedId === undefined) unreported.push(task);
-      else resolvedIds.set(task.id, resolvedId);
+      else resolvedIds.set(task.id, resolvedId === "" ? foreignKeyError(task) : resolvedId);
     }
     // A report of a duplicate can be lost, so its absence does not show that the task was created.
     for (const group of readGroups(unreported)) {
@@ -557,7 +562,13 @@ export class Submissions {
             isResend,
             isBrief: request.brief === true,
           });
-    results[position] = await response.catch(this.#parts.toRejection);
+    try {
+      const result = await response;
+      requireMatchable(definition, request.items[position], holderOf(result));
+      results[position] = result;
+    } catch (error) {
+      results[position] = this.#parts.toRejection(error);
+    }
   }
 }
 

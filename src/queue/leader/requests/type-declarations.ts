@@ -7,6 +7,7 @@ import { TypeDefaults } from "../../../gen/mesh/v1/task.js";
 import type { SubmitTaskRequest } from "../../../gen/mesh/v1/task_service.js";
 import type { WorkerHello } from "../../../gen/mesh/v1/worker_service.js";
 import type { AttachedWorker } from "../scheduler/worker-directory.js";
+import { AlertHomes } from "./alert-homes.js";
 import type { TypeRecorder } from "./type-recorder.js";
 
 /** How many queues' defaults the log keeps for one type. */
@@ -46,16 +47,22 @@ export class TypeDeclarations {
   /** By type, and then by the declaration as JSON. */
   readonly #connected = new Map<string, Map<string, Declaration>>();
   readonly #summaries = new Map<string, Summary>();
+  readonly #alertHomes: AlertHomes;
 
   constructor(parts: TypeDeclarationsParts) {
     this.#parts = parts;
+    this.#alertHomes = new AlertHomes(
+      () => Array.from(parts.workers.all(), ({ hello }) => hello),
+      () => this.#divideQueues(parts.workers.all()),
+    );
   }
 
   /** @param previous the worker's earlier hello, if it has stayed connected */
   attach(worker: Worker, previous: WorkerHello | undefined): void {
     const { hello } = worker;
-    const declared = (one?: WorkerHello): unknown => one?.defaults && [one.defaults, one.queues];
+    const declared = (one?: WorkerHello): unknown => one && [one.defaults, one.queues, one.types];
     if (isDeepStrictEqual(declared(previous), declared(hello))) return;
+    this.#alertHomes.attach(hello);
     if (previous !== undefined) this.detach(previous);
     this.#update(hello, (declaration) => {
       declaration.workerIds.add(hello.nodeId);
@@ -118,6 +125,16 @@ export class TypeDeclarations {
     };
   }
 
+  /** Gives an alert without a queue that of its task, if the task's application runs it there. */
+  routeAlert(onDead: TypeDefaults, taskQueue: string): TypeDefaults {
+    if (onDead.queue !== "" || taskQueue === "" || taskQueue === DEFAULT_QUEUE) return onDead;
+    const isOwn =
+      this.#alertHomes.of(onDead.type).has(taskQueue) ||
+      this.#summaryOf(onDead.type)?.byQueue.get(taskQueue)?.queue === taskQueue;
+    // The queue is not the submitter's declaration, which the log would keep.
+    return isOwn ? { ...onDead, queue: taskQueue, fromClient: undefined } : onDead;
+  }
+
   #update({ defaults, queues }: WorkerHello, change: (one: Declaration) => void): void {
     const claimsOf = (type: string): string[] =>
       (this.#summaryOf(type)?.claims ?? [])
@@ -154,13 +171,13 @@ export class TypeDeclarations {
   #divideQueues(workers: Iterable<Worker>): void {
     for (const worker of workers) {
       const { queues, defaults } = worker.hello;
-      const foreign = new Map<string, string[]>();
+      const foreign = new Map(queues.length > 0 ? [] : this.#alertHomes.foreignTo(worker.hello));
       for (const own of queues.length > 0 ? [] : (defaults?.items ?? [])) {
         const queue = queueOf(own);
         const others = (this.#summaryOf(own.type)?.claims ?? [])
           .filter((one) => queueOf(one) !== queue && !(one.fromClient && queue === DEFAULT_QUEUE))
           .map(queueOf);
-        if (others.length > 0) foreign.set(own.type, others);
+        if (others.length > 0) foreign.set(own.type, [...others, ...(foreign.get(own.type) ?? [])]);
       }
       worker.foreignQueues = foreign.size > 0 ? foreign : undefined;
     }

@@ -3,7 +3,6 @@
 import { isIsolated, lossCountOf, LOSSES_TO_RUN_ALONE } from "../../../contract/worker-protocol.js";
 import type { TaskBatch } from "../../../gen/mesh/v1/batch.js";
 import type { Assignment } from "../../../gen/mesh/v1/command.js";
-import { OldestFirstMap } from "../../../platform/collections/oldest-first-map.js";
 import {
   batchTypeOf,
   type Candidate,
@@ -13,8 +12,6 @@ import {
 } from "../../balancing/policy.js";
 import type { PendingTask } from "../../task/pending-task.js";
 
-/** A task whose limit was evicted joins a full batch again, which costs calls but no attempt. */
-const MAX_SIZE_LIMITS = 100_000;
 /** IDs follow log time, so that they differ from those of earlier leaders. */
 const IDS_PER_MS = 1_000;
 
@@ -34,8 +31,6 @@ export class Batches {
   readonly #open = new Map<number, OpenBatch>();
   /** By batch ID, the number of tasks whose end is not proposed yet. */
   readonly #taskCounts = new Map<number, number>();
-  /** By task ID, the largest batch that a task of a failed batch may join. */
-  readonly #sizeLimits = new OldestFirstMap<string, number>();
   /** The IDs of the workers that run an isolated task. */
   readonly #isolating = new Set<string>();
   /** Types whose next task fits no open batch, in this round. */
@@ -84,7 +79,7 @@ export class Batches {
   find(task: PendingTask): OpenBatch | undefined {
     if (!this.hasOpen) return undefined;
     for (const open of this.#open.values())
-      if (isFor(open, task) && open.batch.size === this.#sizeFor(task, open.worker)) return open;
+      if (isFor(open, task) && open.batch.size === sizeFor(task, open.worker)) return open;
     return undefined;
   }
 
@@ -101,8 +96,8 @@ export class Batches {
     const declared = batchTypeOf(worker, task.type);
     if (declared === undefined) return undefined;
     this.#lastId = Math.max(this.#lastId + 1, Math.floor(atMs) * IDS_PER_MS);
-    const batch = { id: this.#lastId, size: this.#sizeFor(task, worker) };
-    // The parts of a failed batch have waited already.
+    const batch = { id: this.#lastId, size: sizeFor(task, worker) };
+    // Retries have waited already.
     const waits = declared.waitMs > 0 && batch.size === declared.size;
     const closesAtMs = waits ? atMs + declared.waitMs : undefined;
     const open = { batch, worker, type: task.type, closesAtMs, count: 0 };
@@ -134,23 +129,14 @@ export class Batches {
     this.#open.delete(batch.id);
     return true;
   }
+}
 
-  /** Halves the next batches of a task whose batch of `size` tasks has failed. */
-  recordFailure(taskId: string, size: number): void {
-    this.#sizeLimits.renew(taskId, Math.max(1, Math.ceil(size / 2)));
-    if (this.#sizeLimits.size > MAX_SIZE_LIMITS) this.#sizeLimits.takeOldest();
-  }
-
-  /** Only a result lifts the limit, or each retry of a poison task would fail a full batch. */
-  recordResult(taskId: string): void {
-    if (this.#sizeLimits.size > 0) this.#sizeLimits.delete(taskId);
-  }
-
-  #sizeFor(task: PendingTask, worker: Candidate): number {
-    if (lossCountOf(task) >= LOSSES_TO_RUN_ALONE) return 1;
-    const size = batchTypeOf(worker, task.type)?.size ?? 1;
-    return Math.min(size, this.#sizeLimits.get(task.id) ?? size);
-  }
+/** Each retry halves the batch, and the last runs alone, so that one bad task does not use up the attempts of the others. */
+function sizeFor(task: PendingTask, worker: Candidate): number {
+  const { type, attempts, maxAttempts } = task;
+  const isLastRetry = attempts > 0 && attempts + 1 >= maxAttempts;
+  if (isLastRetry || lossCountOf(task) >= LOSSES_TO_RUN_ALONE) return 1;
+  return Math.ceil((batchTypeOf(worker, type)?.size ?? 1) / 2 ** attempts);
 }
 
 function isFor({ type, worker }: OpenBatch, line: QueuedRequirements): boolean {

@@ -1,4 +1,4 @@
-// Keeps an ordered or debounce key blocked while the handler of a cancelled or overdue task is still running.
+// Keeps the key of a cancelled or overdue task blocked, and its slots in concurrency limits, while its handler still runs.
 //
 // The log ends such an attempt immediately and the leader recalls it. Its worker then lists it in each
 // keepalive until the handler returns. A new leader takes over the holds in state/aborted-attempts.ts.
@@ -10,14 +10,14 @@ import {
 import type { ReturnedAttempt } from "../../../gen/mesh/v1/command.js";
 import type { QueueGates } from "../../controls/queue-gates.js";
 import type { PendingSet } from "../../pending/pending-set.js";
-import { type AbortedAttempt, orderedKeyOf } from "../../state/aborted-attempts.js";
+import type { AbortedAttempt } from "../../state/aborted-attempts.js";
 import type { CoalescingTrigger } from "./coalescing-trigger.js";
 import type { WorkerDirectory } from "./worker-directory.js";
 
 export interface KeyHoldsParts {
   readonly gates: Pick<
     QueueGates,
-    "isOrdered" | "holdKey" | "releaseKey" | "holdDebounceKey" | "releaseDebounceKey"
+    "keepsSlot" | "holdSlots" | "releaseSlots" | "holdDebounceKey" | "releaseDebounceKey"
   >;
   readonly workers: Pick<WorkerDirectory, "get">;
   readonly pending: Pick<PendingSet, "unblock" | "reloadQueue">;
@@ -28,7 +28,6 @@ export interface KeyHoldsParts {
 }
 
 interface Hold {
-  readonly orderedKey: string | undefined;
   readonly expiresAtMs: number;
   /** Index of the entry that ended the attempt. Infinity until it has committed. */
   index: number;
@@ -36,7 +35,7 @@ interface Hold {
 
 export class KeyHolds {
   readonly #parts: KeyHoldsParts;
-  /** At most one for each key, and none older than KEY_HOLD_MS. */
+  /** None is older than KEY_HOLD_MS. */
   readonly #holds = new Map<RunningTask, Hold>();
 
   constructor(parts: KeyHoldsParts) {
@@ -79,7 +78,7 @@ export class KeyHolds {
       if (running.nodeId !== workerId || recalledIndex < hold.index) continue;
       const { taskId } = running.assignment;
       if (runningTaskIds.includes(taskId)) continue;
-      this.#release(running, hold);
+      this.#release(running);
       returned.push({ taskId, fence: running.fence });
     }
     // If the proposal is lost, the worker confirms again to the next leader.
@@ -90,25 +89,24 @@ export class KeyHolds {
   sweep(): void {
     const nowMs = this.#parts.monotonicMs();
     for (const [running, hold] of this.#holds)
-      if (nowMs >= hold.expiresAtMs) this.#release(running, hold);
+      if (nowMs >= hold.expiresAtMs) this.#release(running);
   }
 
   #hold(running: RunningTask, index: number, durationMs: number): void {
     const { gates, monotonicMs } = this.#parts;
     const { assignment } = running;
-    const orderedKey = orderedKeyOf(assignment, gates);
-    if ((orderedKey ?? assignment.debounceKey) === undefined) return;
-    if (orderedKey !== undefined) gates.holdKey(assignment.queue, orderedKey);
+    if (!gates.keepsSlot(assignment)) return;
+    gates.holdSlots(assignment);
     if (assignment.debounceKey !== undefined) gates.holdDebounceKey(assignment);
-    this.#holds.set(running, { orderedKey, expiresAtMs: monotonicMs() + durationMs, index });
+    this.#holds.set(running, { expiresAtMs: monotonicMs() + durationMs, index });
   }
 
-  #release(running: RunningTask, { orderedKey }: Hold): void {
+  #release(running: RunningTask): void {
     const { gates, pending, proposalTrigger } = this.#parts;
-    const { queue, debounceKey } = running.assignment;
+    const { queue, concurrencyKey = "", debounceKey } = running.assignment;
     this.#holds.delete(running);
-    if (orderedKey !== undefined && gates.releaseKey(queue, orderedKey))
-      pending.unblock(queue, orderedKey);
+    const unblocked = gates.releaseSlots(running.assignment);
+    if (unblocked !== undefined) pending.unblock(unblocked, concurrencyKey);
     if (debounceKey !== undefined) {
       gates.releaseDebounceKey(running.assignment);
       // A scheduling round may have evicted the key's next task.

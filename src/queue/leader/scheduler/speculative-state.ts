@@ -213,7 +213,7 @@ export class SpeculativeState {
     const { table, gates } = this.#parts;
     const running = new Set(Array.from(table.tasks(), ({ assignment }) => assignment.queue));
     const names = kind.value.forgotten.names.filter(
-      (name) => !running.has(name) && gates.running(name) === 0,
+      (name) => !running.has(name) && !gates.hasAssignments(name),
     );
     return { kind: { $case: "expire", value: { ...kind.value, forgotten: { names } } } };
   }
@@ -318,7 +318,7 @@ export class SpeculativeState {
       const wasOrdered = gates.isOrdered(name);
       gates.configure(kind.value, atMs);
       pending.controlsChanged(name, wasOrdered);
-      if (notice !== undefined && (paused === false || gates.running(name) === 0))
+      if (notice !== undefined && (paused === false || !gates.hasAssignments(name)))
         return { ...operate, note: PUBLISHED_NOTE };
     } else if (kind?.$case === "configureLimit") {
       gates.configureLimit(kind.value, atMs);

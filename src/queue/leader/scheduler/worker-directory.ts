@@ -381,9 +381,7 @@ export class WorkerDirectory {
 
   /** Records a finished attempt in the node's timing statistics. */
   recordReport(id: string, type: string, report: TaskReport): void {
-    const { taskId, outcome, startedAtMs, finishedAtMs } = report;
-    if (outcome?.$case === "batchFailed") this.batches.recordFailure(taskId, outcome.value);
-    else if (outcome?.$case === "result") this.batches.recordResult(taskId);
+    const { outcome, startedAtMs, finishedAtMs } = report;
     const worker = this.#workers.get(id);
     if (worker === undefined || outcome?.$case === "handedBack") return;
     worker.updatesSinceReport = 0;

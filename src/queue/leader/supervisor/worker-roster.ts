@@ -1,4 +1,5 @@
 // Tracks when each worker was last available, and writes the arrivals and departures of external workers to the log.
+import { declaredQueuesOf } from "../../balancing/home-queues.js";
 import { isExternalWorker } from "../../../contract/input/identifiers.js";
 import { FALLBACK_TYPE } from "../../../contract/worker-protocol.js";
 import { Departure, type WorkerRecord } from "../../../gen/mesh/v1/attention.js";
@@ -120,6 +121,7 @@ export class WorkerRoster {
     const cause = this.#parts.workers.isDraining(worker) ? Departure.STOPPED : loss;
     const departure = leftAtMs === 0 ? Departure.UNSPECIFIED : cause;
     const times = { leftAtMs, availableAtMs: Math.floor(availableAtMs) };
-    return { id, host, pid, types, queues, labels, departure, ...times };
+    const homeQueues = declaredQueuesOf(worker.hello);
+    return { id, host, pid, types, queues, homeQueues, labels, departure, ...times };
   }
 }

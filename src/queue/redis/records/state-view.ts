@@ -16,6 +16,8 @@ const CREATED_AT_FIELD = 11;
 const AFTER_FIELD = 32;
 const PARENT_FIELD = 41;
 const CONCURRENCY_KEY_FIELD = 45;
+const USES_FIELD = 50;
+const SOURCE_KEYS_FIELD = 55;
 
 export class StateView extends StateReader {
   get status(): TaskStatus {
@@ -53,6 +55,15 @@ export class StateView extends StateReader {
 
   get concurrencyKey(): string | undefined {
     return this.#seekDefinitionField(CONCURRENCY_KEY_FIELD)?.string();
+  }
+
+  usesLimit(name: string): boolean {
+    if (this.#seekDefinitionField(USES_FIELD) === undefined) return false;
+    return this.definition.uses?.items.some((one) => one.name === name) === true;
+  }
+
+  get sourceKeys(): string | undefined {
+    return this.#seekDefinitionField(SOURCE_KEYS_FIELD)?.string();
   }
 
   /** Milliseconds since the epoch. */

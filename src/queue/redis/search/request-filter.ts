@@ -25,8 +25,8 @@ export function listFilterOf({ filter, status, type, queue }: ListTasksRequest):
   return taskFilterOf({
     ...(filter ?? EMPTY_FILTER),
     statuses: [...statuses, status].filter(isSet),
-    types: [...types, type].filter(isSet),
-    queues: [...queues, queue].filter(isSet),
+    types: [...types, ...[type].filter(isSet)],
+    queues: [...queues, ...[queue].filter(isSet)],
   });
 }
 
@@ -52,11 +52,12 @@ export function taskFilterOf(requested: FilterMessage | undefined): TaskFilter {
     "parent",
     "must be the id of a task",
   );
-  for (const field of ["uniqueKey", "debounceKey", "idempotencyKey"] as const) {
+  for (const field of ["uniqueKey", "debounceKey", "idempotencyKey", "sourceKey"] as const) {
     requireThat(rest[field] !== "", field, "must not be empty: give a key, or omit it");
     checkedKey(field, rest[field] ?? "");
   }
   for (const type of types) {
+    requireThat(type !== "", "type", "must not be empty: give a type, or omit it");
     requireThat(type.length <= typeLength, "type", `must have at most ${typeLength} characters`);
   }
   for (const [field, value] of Object.entries({ q: text, error })) {

@@ -15,6 +15,7 @@ import { StateView } from "../records/state-view.js";
 import { storedWaitReason } from "../records/task-view.js";
 import { TextPattern } from "./text-pattern.js";
 import { payloadText } from "../../../wire/payload.js";
+import { comesFrom } from "../../task/source-keys.js";
 
 /** Selects tasks that match every field that is set. A non-empty list matches any of its values. */
 export interface TaskFilter {
@@ -25,6 +26,8 @@ export interface TaskFilter {
   readonly workerIds?: readonly string[] | undefined;
   readonly parent?: string | undefined;
   readonly concurrencyKey?: string | undefined;
+  /** A concurrency key, which also selects the descendants and alerts of its tasks. */
+  readonly sourceKey?: string | undefined;
   readonly uniqueKey?: string | undefined;
   readonly debounceKey?: string | undefined;
   readonly idempotencyKey?: string | undefined;
@@ -38,6 +41,8 @@ export interface TaskFilter {
   /** The ID of a job, or an external ID. */
   readonly jobId?: string | undefined;
   readonly jobName?: string | undefined;
+  /** A named limit that the task uses. */
+  readonly uses?: string | undefined;
   /** A label that the task requires. */
   readonly label?: string | undefined;
   /** A task ID, or text to find in the data, metadata, keys or the error of any attempt. */
@@ -125,10 +130,12 @@ export class TaskMatcher {
     if (this.#queues?.has(view.queue) === false) return false;
     if (this.#workerIds?.has(view.workerId) === false) return false;
     if (this.#types?.has(view.type) === false) return false;
-    const { concurrencyKey, parent, label, fromMs, toMs } = this.#filter;
+    const { concurrencyKey, sourceKey, parent, label, uses, fromMs, toMs } = this.#filter;
     if (label !== undefined && !view.definition.requires.includes(label)) return false;
+    if (uses !== undefined && !view.usesLimit(uses)) return false;
     if (parent !== undefined && view.parent !== parent) return false;
     if (concurrencyKey !== undefined && view.concurrencyKey !== concurrencyKey) return false;
+    if (sourceKey !== undefined && !comesFrom(view, sourceKey)) return false;
     if (filtersByKey(this.#filter) && !this.#matchesKeys(view)) return false;
     const { finishedFromMs, finishedToMs } = this.#filter;
     if ((finishedFromMs ?? finishedToMs) !== undefined) {

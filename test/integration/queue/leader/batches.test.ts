@@ -5,6 +5,9 @@ import type { TaskReport } from "../../../../src/gen/mesh/v1/worker_service.js";
 import { submission, taskReport } from "../../../support/queue-fixtures.js";
 import { ScriptedLeader, withRedis } from "./scripted-leader.js";
 
+const ERROR = { name: "Error", message: "failed", stack: "" };
+const FAILURE = { error: ERROR, retryable: true, timedOut: false, retryAfterMs: 1_000 };
+
 let mesh: ScriptedLeader;
 let ids: string[];
 
@@ -27,11 +30,11 @@ function attach(slots: number, size: number, waitMs = 500): void {
   mesh.attach("n1", slots);
 }
 
-async function submit(count: number, type = "process"): Promise<void> {
+async function submit(count: number, type = "process", maxAttempts = 1): Promise<void> {
   for (let done = 0; done < count; done += 1) {
     const id = ulid();
     ids.push(id);
-    mesh.submit(submission({ id, type, maxAttempts: 1 }));
+    mesh.submit(submission({ id, type, maxAttempts }));
     await mesh.quiesce();
   }
 }
@@ -91,17 +94,30 @@ test("a batch whose tasks were all cancelled gives up its slot and accepts no mo
   expect(slots()).toEqual([[1]]);
 });
 
-test("a failed batch is halved, and new tasks stay out of its parts", async () => {
+test("each retry halves a batch, and the last runs alone", async () => {
+  attach(8, 8);
+  await submit(8, "process", 3);
+  const all = ids.map((_, position) => position);
+  const failAll = async (): Promise<number[]> => {
+    await report(all, { $case: "failure", value: FAILURE });
+    await mesh.advance(3_000);
+    await mesh.quiesce();
+    return slots().map((slot) => slot.length);
+  };
+
+  expect(Math.max(...(await failAll()))).toBe(4);
+  expect(await failAll()).toEqual(all.map(() => 1));
+  const attempts = Array.from(mesh.table.tasks(), ({ assignment }) => assignment.attempt);
+  expect(attempts).toEqual(all.map(() => 3));
+});
+
+test("a failed batch of an earlier release's worker uses an attempt too", async () => {
   attach(3, 3);
   await submit(3);
 
   await report([0, 1, 2], { $case: "batchFailed", value: 3 });
-  await submit(2);
 
-  expect(slots()).toEqual([[0, 1], [2], [3, 4]]);
-  const assignments = Array.from(mesh.table.tasks(), ({ assignment }) => assignment);
-  expect(assignments.map(({ batch }) => batch?.size)).toEqual([2, 2, 1, 3, 3]);
-  expect(assignments.map(({ attempt }) => attempt)).toEqual([1, 1, 1, 1, 1]);
+  expect(await Promise.all(ids.map((id) => mesh.storedStatus(id)))).toEqual(ids.map(() => "dead"));
 });
 
 test("a task dies of crashes only once it is the only suspect, whatever maxLosses is", async () => {

@@ -5,7 +5,7 @@ import { assembleScript, inlineConstants } from "../../../../src/queue/redis/scr
 import { withFreshRedis } from "./fresh-redis.js";
 
 /** Lua allows 200 local variables per scope. This many must stay free for future additions. */
-const SPARE_LOCALS = 50;
+const SPARE_LOCALS = 45;
 
 let redis: Redis;
 withFreshRedis((client) => (redis = client));

@@ -2,7 +2,7 @@
 -- has completed or is removed. A completed parent holds them while its own branch is counted (see
 -- descendants.lua). The Settle command then releases them in batches of limited size.
 --- @uses backlog-index.lua: order_prefix
---- @uses family.lua: adoption, children, descendants, release_key
+--- @uses family.lua: adoption, children, descendants, owners, release_key
 --- @uses flush.lua: flush
 --- @uses holders.lua: unique_key_holder
 --- @uses keys.lua: KEY
@@ -83,6 +83,7 @@ function children.join(entry, state)
     set_family(state, family)
     return is_late
   end
+  owners.inherit_sources(entry, state, parent)
   family[FAMILY.PARENT_SEQUENCE], family[FAMILY.HELD_BY_PARENT] = parent[SEQUENCE], 1
   local parent_family = family_of(parent, true)
   if is_parent_ordered and parent_family[FAMILY.CHILD_TOTAL] == 0 then
@@ -115,10 +116,11 @@ end
 
 -- Returns the existing task that a child submission resolves to, if any, and adopts the holder of its
 -- unique key.
-function children.adopt(entry, parent_id, id, sequence, unique, scope)
+function children.adopt(entry, parent_id, id, sequence, unique, scope, may_match)
   local linked = adoption.linked(parent_id, id)
   if linked then return linked end
   local holder = unique_key_holder(unique)
+  if holder and not may_match(tasks[holder]) then return "" end
   if holder and adoption.link(entry, parent_id, id, sequence, holder, scope) then
     children.yield_keys(entry, { [FAMILY.PARENT] = parent_id, [FAMILY.PARENT_SEQUENCE] = tasks[parent_id][SEQUENCE] })
   end

@@ -1,9 +1,9 @@
 -- What follows from a task's death: it submits its alert, and keeps its ordered key.
---- @uses backlog-index.lua: order_prefix, place_of, varint_at
+--- @uses backlog-index.lua: order_prefix, place_of
 --- @uses backlog-seek.lua: seek, task_id_of
 --- @uses commands.lua: transitions
 --- @uses edits.lua: edits
---- @uses family.lua: deaths
+--- @uses family.lua: deaths, owners
 --- @uses holders.lua: retaining_parent
 --- @uses keys.lua: KEY
 --- @uses options.lua: family_of, is_finished, options_of, set_option, set_options, shared_options
@@ -14,20 +14,6 @@
 -- Protobuf tags of TaskDefinition and TaskError.
 local TAG = { ID = 10, TYPE = 18, DATA = 26, CREATED_AT = 88, RUN_AT = 96, ALERT_FOR = 426, MESSAGE = 10, NAME = 18 }
 local ULID_DIGITS = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
-
-local function varint(value)
-  if value < 128 then return string.char(value) end
-  return string.char(value % 128 + 128) .. varint(math.floor(value / 128))
-end
-
-local function set_field(state, tag, value)
-  edits.set_field(state, tag, varint(tag) .. (type(value) == "string" and varint(#value) .. value or varint(value)))
-end
-
-local function text_field(bytes, tag)
-  local from, to = edits.field_span(bytes, tag)
-  return from == to and "" or string.sub(bytes, select(2, varint_at(bytes, from + 1)), to - 1)
-end
 
 -- A ULID that is the same in every replay. Hexadecimal digits are valid in its random part.
 local function alert_id(entry, dead_id)
@@ -44,22 +30,23 @@ local function alert_data(id, state)
   return string.format(
     '{"id":"%s","type":%s,"queue":%s,"concurrencyKey":%s,"error":{"name":%s,"message":%s}}',
     id,
-    cjson.encode(text_field(state[DEFINITION], TAG.TYPE)),
+    cjson.encode(edits.text_field(state[DEFINITION], TAG.TYPE)),
     cjson.encode(queue_of(state[LANE])),
-    cjson.encode(string.match(order_prefix(state) or "", "%z(%Z+)") or cjson.null),
-    cjson.encode(text_field(state[ERROR], TAG.NAME)),
-    cjson.encode(text_field(state[ERROR], TAG.MESSAGE))
+    cjson.encode(owners.concurrency_key_of(state) or cjson.null),
+    cjson.encode(edits.text_field(state[ERROR], TAG.NAME)),
+    cjson.encode(edits.text_field(state[ERROR], TAG.MESSAGE))
   )
 end
 
 local function submit_alert(entry, dead_id, alert)
   local id, at_ms = alert_id(entry, dead_id), entry[ENTRY.AT_MS]
-  local draft = { [DEFINITION] = alert[ALERT.DEFINITION], [OPTIONS] = alert[ALERT.OPTIONS] }
-  set_field(draft, TAG.ID, id)
-  set_field(draft, TAG.DATA, alert_data(dead_id, tasks[dead_id]))
-  set_field(draft, TAG.CREATED_AT, at_ms)
-  set_field(draft, TAG.RUN_AT, at_ms)
-  set_field(draft, TAG.ALERT_FOR, dead_id)
+  local draft = { [LANE] = alert[ALERT.LANE], [DEFINITION] = alert[ALERT.DEFINITION], [OPTIONS] = alert[ALERT.OPTIONS] }
+  edits.set_value(draft, TAG.ID, id)
+  edits.set_value(draft, TAG.DATA, alert_data(dead_id, tasks[dead_id]))
+  edits.set_value(draft, TAG.CREATED_AT, at_ms)
+  edits.set_value(draft, TAG.RUN_AT, at_ms)
+  edits.set_value(draft, TAG.ALERT_FOR, dead_id)
+  owners.inherit_sources(entry, draft, tasks[dead_id])
   local options = options_of(draft)
   if options[OPTION.DEADLINE] > 0 then options[OPTION.DEADLINE] = at_ms + options[OPTION.DEADLINE] end
   set_options(draft, options)

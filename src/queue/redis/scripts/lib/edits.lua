@@ -41,6 +41,24 @@ setmetatable(edits, {
       state[DEFINITION] = string.sub(state[DEFINITION], 1, start - 1) .. encoded .. string.sub(state[DEFINITION], rest)
     end
 
+    local function varint(value)
+      if value < 128 then return string.char(value) end
+      return string.char(value % 128 + 128) .. varint(math.floor(value / 128))
+    end
+
+    -- Sets a field to a string or a number.
+    function edits.set_value(state, tag, value)
+      local encoded = type(value) == "string" and varint(#value) .. value or varint(value)
+      edits.set_field(state, tag, varint(tag) .. encoded)
+    end
+
+    function edits.text_field(bytes, tag)
+      local from, to = field_span(bytes, tag)
+      if from == to then return "" end
+      local _, length_at = varint_at(bytes, from)
+      return string.sub(bytes, select(2, varint_at(bytes, length_at)), to - 1)
+    end
+
     local function copy_field(state, source, tag)
       local from, to = field_span(source, tag)
       edits.set_field(state, tag, string.sub(source, from, to - 1))
@@ -151,9 +169,9 @@ setmetatable(edits, {
     end
 
     -- Marks the data of the key's tasks as outdated, which prevents their retry after the newer task is removed too.
-    local function supersede(entry, key)
+    local function supersede(entry, key, may_match)
       for _, id in ipairs(redis.call("ZRANGE", KEY.DEBOUNCING .. key, 0, -1)) do
-        local options = tasks[id] and tasks[id][STATUS] ~= COMPLETED and options_of(tasks[id])
+        local options = tasks[id] and tasks[id][STATUS] ~= COMPLETED and may_match(tasks[id]) and options_of(tasks[id])
         if options and options[OPTION.DEBOUNCE][DEBOUNCE.DATA_AGE] == DATA_AGE.NEWEST then
           options[OPTION.DEBOUNCE][DEBOUNCE.DATA_AGE] = DATA_AGE.OUTDATED
           set_options(tasks[id], options)
@@ -164,17 +182,18 @@ setmetatable(edits, {
 
     -- Returns the task that a submission is merged into, or else nil and the options of its new task.
     -- A task that has started may have acted on its data, so a new task follows it. A pending task is not
-    -- postponed, because the leader may already be assigning it.
-    function edits.debounce(entry, options, id, sequence, run_at, definition, data_position)
+    -- postponed, because the leader may already be assigning it. Returns "" if `may_match` rejects the key's task.
+    function edits.debounce(entry, options, id, sequence, run_at, definition, data_position, may_match)
       local key, at_ms = options[OPTION.DEBOUNCE][DEBOUNCE.KEY], entry[ENTRY.AT_MS]
       local merged_into = task_of_key(RESEND_PREFIX .. id, at_ms)
       if merged_into then return merged_into end
       local newest = edits.newest_of(key)
       local state = newest and tasks[newest]
+      if state and not may_match(state) then return "" end
       if not state or state[FENCE] ~= 0 then
         options[OPTION.CANCEL_ON_FAILURE], options[OPTION.WAITS] = 0, { newest }
         if entry[ENTRY.VERSION] >= RULE.DATA_AGE then
-          supersede(entry, key)
+          supersede(entry, key, may_match)
           options[OPTION.DEBOUNCE][DEBOUNCE.DATA_AGE] = DATA_AGE.NEWEST
         end
         redis.call("ZADD", KEY.DEBOUNCING .. key, sequence, id)

@@ -1,8 +1,8 @@
--- The modules for tasks that have a parent, children, undos or old steps, or that die. Redis creates all functions again
+-- The modules for tasks that have a parent, children, keys, undos or old steps, or that die. Redis creates all functions again
 -- for each call, and most calls have no such tasks, so the modules are defined on first use.
 --- @uses backlog-index.lua: order_prefix
 --- @uses outcome.lua: report
---- @defines adoption, children, deaths, descendants, old_steps, parentage, release_key, rollbacks
+--- @defines adoption, children, deaths, descendants, old_steps, owners, parentage, release_key, rollbacks
 
 -- The modules share these files with the rest of the script, so they must be outside the function below.
 --- @include "edits.lua"
@@ -14,7 +14,7 @@ local function release_key(entry, state)
   if prefix then report(entry, OUTCOME.RELEASED_KEYS, prefix) end
 end
 
-local children, descendants, adoption, parentage, rollbacks, old_steps, deaths = {}, {}, {}, {}, {}, {}, {}
+local children, descendants, adoption, parentage, rollbacks, old_steps, deaths, owners = {}, {}, {}, {}, {}, {}, {}, {}
 do
   local on_first_use = {}
   function on_first_use.__index(module, name)
@@ -33,6 +33,12 @@ do
   setmetatable(old_steps, {
     __index = function(module, name)
       --- @include "old-steps.lua"
+      return rawget(module, name)
+    end,
+  })
+  setmetatable(owners, {
+    __index = function(module, name)
+      --- @include "owners.lua"
       return rawget(module, name)
     end,
   })

@@ -3,7 +3,7 @@
 --- @uses commands.lua: strides, transitions
 --- @uses dependencies.lua: begin_waiting, hold_dependencies, on_finished, terminate
 --- @uses edits.lua: edits
---- @uses family.lua: children, rollbacks
+--- @uses family.lua: children, owners, rollbacks
 --- @uses flush.lua: flush, is_removed
 --- @uses holders.lua: unique_key_holder
 --- @uses kept-keys.lua: store_key, task_of_key
@@ -18,7 +18,8 @@
 -- Submit: creates pending or scheduled tasks. A known ID, an unexpired idempotency key or the unique key of an
 -- unfinished task makes a submission a duplicate, which is reported with the existing task's ID. Anything that
 -- depends on other tasks is decided only here, so the leader is notified if such a task is pending. A debounced
--- submission may be merged into another task, see edits.lua.
+-- submission may be merged into another task, see edits.lua. If its key belongs to another owner, it changes
+-- nothing, and is reported with an empty ID.
 local function submit(entry, command)
   local at_ms, items, until_ms = entry[ENTRY.AT_MS], command[SUBMIT.ITEMS], command[SUBMIT.KEYS_UNTIL_MS]
   local resolved_ids = {}
@@ -35,17 +36,25 @@ local function submit(entry, command)
     local relations = unique ~= "" and unpacked[OPTION.FAMILY] ~= 0 and unpacked[OPTION.FAMILY]
     local adopts = relations and relations[FAMILY.PLACEMENT] and relations[FAMILY.PLACEMENT][CHILD_PLACEMENT.ADOPTS]
     local repeated = tasks[id] and id or (key ~= "" and task_of_key(key, at_ms))
+    local may_match = unpacked and (unique ~= "" or unpacked[OPTION.DEBOUNCE]) and owners.matcher_of(entry, items, i)
     local existing = repeated
-      or (type(data) == "string" and (resolved_ids[data] or data))
-      or (adopts and children.adopt(
-        entry,
-        relations[FAMILY.PARENT],
-        id,
-        items[i + SUBMIT_ITEM.SEQUENCE],
-        unique,
-        relations[FAMILY.PLACEMENT][CHILD_PLACEMENT.SCOPE]
-      ))
-      or (unique ~= "" and unique_key_holder(unique))
+      or (type(data) == "string" and owners.matched_id(resolved_ids[data] or data, may_match))
+      or (
+        adopts
+        and children.adopt(
+          entry,
+          relations[FAMILY.PARENT],
+          id,
+          items[i + SUBMIT_ITEM.SEQUENCE],
+          unique,
+          relations[FAMILY.PLACEMENT][CHILD_PLACEMENT.SCOPE],
+          may_match
+        )
+      )
+    if not existing and unique ~= "" then
+      existing = unique_key_holder(unique)
+      if existing and not may_match(tasks[existing]) then existing = "" end
+    end
     if not existing and unpacked and unpacked[OPTION.DEBOUNCE] then
       existing, options = edits.debounce(
         entry,
@@ -54,7 +63,8 @@ local function submit(entry, command)
         items[i + SUBMIT_ITEM.SEQUENCE],
         run_at,
         items[i + SUBMIT_ITEM.DEFINITION],
-        data
+        data,
+        may_match
       )
     end
     if existing then
@@ -63,6 +73,7 @@ local function submit(entry, command)
       resolved_ids[id] = existing
       local records_key = key ~= ""
         and not repeated
+        and existing ~= ""
         and (unique == "" or entry[ENTRY.VERSION] >= RULE.KEYS_OF_DUPLICATES)
       if records_key then store_key(key, existing, at_ms, until_ms) end
       if not command[INNER_SUBMIT.ON_CREATED] then
