@@ -1,12 +1,12 @@
 """A value arrives unchanged, or the sender learns which part would not."""
 
 import json
-from collections import Counter, defaultdict
+from collections import Counter, OrderedDict, defaultdict
 from dataclasses import dataclass
 from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
@@ -42,6 +42,11 @@ class Bank:
 @dataclass
 class Visa(Card):
     digits: int
+
+
+class Point(NamedTuple):
+    x: int
+    y: int
 
 
 class Patch(BaseModel):
@@ -86,6 +91,7 @@ def as_step(value: Any, annotation: Any = Any) -> Any:
         {"a": [ID, (1.0, b"\xff"), {Size.LARGE}, Path("a")], "b": {1: date(2026, 1, 2), "1": 2}},
         {"$python": {"$Decimal": "1"}},
         Counter("aab"),
+        [frozendict(a=1), Point(1, 2)],
         Bank("x"),
         Box([Visa("x", 1), Pair(ID, Size.LARGE), Irregular(sent=1)]),
     ],
@@ -126,6 +132,10 @@ def test_only_imported_value_classes_are_constructed(name: str) -> None:
         ({1: BIG}, dict[int, int]),
         (date(2026, 1, 2), datetime | date),
         (Visa("x", 1), Card | Visa),
+        (frozendict(a=frozendict(b=1)), frozendict[str, frozendict[str, int]]),
+        (OrderedDict(b=1, a=2), OrderedDict[str, int]),
+        (Counter("aab"), Counter[str]),
+        ([Point(1, 2)], list[Point]),
         (Irregular(sent=1, Read=2, urls={"http://localhost/"}), Irregular),
     ],
 )
@@ -146,6 +156,10 @@ def test_unset_fields_stay_unset_unless_generated_or_edited(send: Any) -> None:
     [
         ([Bank("x")], list[Card | Bank], "data.x.0 would change from Bank to Card.*Literal"),
         (Visa("x", 1), Card, "data.x would change from Visa to Card"),
+        (frozendict(a=1), dict[str, int], "data.x would change from frozendict to dict"),
+        ([frozendict(a=1)], Any, "data.x.0 .*frozendict"),
+        ({"at": Point(1, 2)}, Any, "data.x.at .*Point"),
+        ("abcd", bytes, "data.x is a str.*pass bytes"),
         (Irregular(hidden="x"), Irregular, "data.x.hidden would not keep its value"),
         (Irregular(blob=b"\xff"), Irregular, "data.x.blob holds bytes.*base64"),
     ],
@@ -178,6 +192,12 @@ def test_json_values_and_records_need_no_annotation() -> None:
     value = {"line1": (0.1 + 0.2,), "true": "1" * 20}
     assert as_argument(value, Any) == {**value, "line1": [0.1 + 0.2]}
     assert App()._encode("elsewhere", {"x": [Card("c")]}) == '{"x":[{"id":"c"}]}'
+
+
+def test_a_worker_that_still_declares_a_number_reads_a_decimal() -> None:
+    producer = echo(Decimal)
+    sent = json.loads(producer.app._encode(producer.name, {"x": Decimal("9.5")}))
+    assert echo(float).bind(sent)() == 9.5
 
 
 def test_a_lossy_result_is_rejected() -> None:

@@ -81,7 +81,7 @@ class Row(TypedDict):
         (Decimal, Decimal("0.10"), "0.10"),
         (UserId, -BIG, str(-BIG)),
         (int, 10**18, 10**18),
-        (int, "5", "5"),
+        (int, "five", "five"),
         (str, str(BIG), str(BIG)),
         (bytes, b"\xff", "/w=="),
         (Path, Path("a"), "a"),

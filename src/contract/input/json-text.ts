@@ -89,12 +89,47 @@ function findLoss(value: unknown, depth: number, allowsVoid: boolean): Loss | un
 function opaqueKindOf(object: object): string | undefined {
   const tag = Object.prototype.toString.call(object).slice("[object ".length, -1);
   if (!PRESERVED_TAG.test(tag)) return `${/^[AEIO]/.test(tag) ? "an" : "a"} ${tag}`;
-  if (tag !== "Object" || Object.keys(object).length > 0) return undefined;
-  const members = Object.getOwnPropertyDescriptors(Object.getPrototypeOf(object) ?? {});
-  const hasGetter = Object.entries(members).some(
-    ([name, one]) => name !== "__proto__" && "get" in one,
-  );
-  return hasGetter ? "an object without public fields" : undefined;
+  if (tag !== "Object" || isPlain(object)) return undefined;
+  const hidden = gettersOf(object).find((name) => isHidden(object, name));
+  if (hidden !== undefined) return `an object whose ${hidden} is not a public field`;
+  return Object.keys(object).length === 0 ? "an object without public fields" : undefined;
+}
+
+/** Whether it inherits from nothing, or only from the root of some realm. */
+function isPlain(object: object): boolean {
+  const prototype = Object.getPrototypeOf(object) as object | null;
+  return prototype === null || Object.getPrototypeOf(prototype) === null;
+}
+
+const gettersByPrototype = new WeakMap<object, readonly string[]>();
+
+/** The names of the getters that an object inherits. */
+function gettersOf(object: object): readonly string[] {
+  if (isPlain(object)) return [];
+  const prototype = Object.getPrototypeOf(object) as object;
+  return gettersByPrototype.getOrInsertComputed(prototype, () => [
+    ...Object.entries(Object.getOwnPropertyDescriptors(prototype)).flatMap(([name, one]) =>
+      one.get ? name : [],
+    ),
+    ...gettersOf(prototype),
+  ]);
+}
+
+/** Whether a getter has a value that it cannot compute from the properties that JSON keeps. */
+function isHidden(object: object, name: string): boolean {
+  const read = (receiver: object): unknown => {
+    try {
+      return Reflect.get(object, name, receiver);
+    } catch {
+      return undefined;
+    }
+  };
+  if (Object.hasOwn(object, name)) return false;
+  const copy = Object.setPrototypeOf(
+    { ...object },
+    Object.getPrototypeOf(object) as object,
+  ) as object;
+  return read(copy) === undefined && read(object) !== undefined;
 }
 
 function lossOf(kind: string): Loss {

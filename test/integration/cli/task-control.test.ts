@@ -46,6 +46,38 @@ test("edit sends only the given fields, including null and zero", async () => {
   expect(requests()).toEqual([["PATCH /tasks/01TASK", { data: null, delayMs: 0 }]]);
 });
 
+test.each([
+  "False",
+  "None",
+  "TRUE",
+  "{cents: 500}",
+  "{'a': 1}",
+  "[1,]",
+  "007",
+  "1,000",
+  "'yes'",
+  "",
+])("the mistyped JSON %j is not sent as a string", async (text) => {
+  const commands = [
+    ["send-event", "01TASK", "approval"],
+    ["edit", "01TASK", "--data"],
+    ["submit", "ship"],
+  ];
+
+  const results = await Promise.all(
+    commands.map((args) => cli([...args, text, "--url", gateway.url])),
+  );
+
+  for (const { stderr } of results) expect(stderr).toContain("quote it as a JSON string");
+  expect(requests()).toEqual([]);
+});
+
+test("plain words are sent as a string", async () => {
+  await run("edit 01TASK --data falsehood");
+
+  expect(requests()).toEqual([["PATCH /tasks/01TASK", { data: "falsehood" }]]);
+});
+
 test("delete removes one task, and tasks delete removes those with a key", async () => {
   const one = await run("delete 01TASK");
   const many = await run("tasks delete --unique-key u --debounce-key d --idempotency-key i --yes");

@@ -8,7 +8,18 @@ from datetime import datetime, time
 from types import NoneType
 from typing import Any, NamedTuple
 
-from .values import MismatchError, ModelStyle, is_model, is_native, json_of, native_json, restore
+from .values import (
+    MismatchError,
+    ModelStyle,
+    find_disguised,
+    has_bytes,
+    is_disguised,
+    is_model,
+    is_native,
+    json_of,
+    native_json,
+    restore,
+)
 
 SCALARS = (NoneType, bool, int, float, str)
 JSON_TYPES = (*SCALARS, list, dict)
@@ -45,6 +56,10 @@ def untyped_json(value: Any, path: str = "data") -> str:
     if text := native_json(value):
         return text
     json_of(value, path)  # Reports a cycle.
+    if found := find_disguised(value, path):
+        raise MismatchError(
+            f"{found[0]} is a {type(found[1]).__name__}; convert it to a dict or a list"
+        )
     text, change = encode_as(_replace_records(value, path, _as_dict), Any, path, FOR_ANY_READER)
     if change:
         raise MismatchError(f"{change.message.rpartition(';')[0]}; convert it to a JSON value")
@@ -58,7 +73,7 @@ def _as_dict(record: Any, path: str) -> Any:
 def _replace_records(value: Any, path: str, replace: Callable[[Any, str], Any]) -> Any:
     """A record is a dataclass or a pydantic model."""
     value = value if fields_of(value) is None else replace(value, path)
-    if isinstance(value, dict):
+    if isinstance(value, dict | frozendict):
         return {key: _replace_records(one, f"{path}.{key}", replace) for key, one in value.items()}
     if isinstance(value, list | tuple):
         return [_replace_records(one, f"{path}.{at}", replace) for at, one in enumerate(value)]
@@ -78,7 +93,7 @@ def encode_as(
 
     :raises ValueError: if the value cannot be encoded
     """
-    if is_native(value):
+    if is_native(value) and not has_bytes(annotation):
         return json_of(value, path), None
     tried: dict[str, Change] = {}
     for style in styles:
@@ -103,7 +118,9 @@ def find_changes(sent: Any, restored: Any, path: str, exact: bool = False) -> It
     an annotation asks for, such as from a string to a UUID
     """
     if type(sent) is not type(restored) and (exact or not _is_equivalent(sent, restored)):
-        if exact or type(sent) not in JSON_TYPES or type(restored) in JSON_TYPES:
+        if isinstance(sent, str) and isinstance(restored, bytes | bytearray):
+            yield Change(f"{path} is a str, which would be read as Base64; pass bytes", True)
+        elif exact or type(sent) not in JSON_TYPES or type(restored) in JSON_TYPES:
             yield _type_change(sent, restored, path)
         return
     sent_parts, restored_parts = _parts(sent), _parts(restored)
@@ -152,6 +169,8 @@ def _sort_key(item: Any) -> str:
 
 
 def _is_equivalent(sent: Any, restored: Any) -> bool:
+    if is_disguised(sent):
+        return False
     families = (abc.Mapping, abc.Set, list | tuple | deque, bytes | bytearray, int | float, str)
     if any(isinstance(sent, kind) and isinstance(restored, kind) for kind in (*families, datetime)):
         return True

@@ -4,17 +4,18 @@ import base64
 import dataclasses
 import functools
 import json
+import marshal
 import math
 import re
 import sys
 import typing
-from collections import abc, deque
+from collections import Counter, OrderedDict, abc, defaultdict, deque
 from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, auto
 from pathlib import PurePath
-from types import NoneType, UnionType
+from types import MappingProxyType, NoneType, UnionType
 from typing import Any, get_args, get_origin
 from uuid import UUID
 
@@ -22,6 +23,8 @@ from .type_hints import field_types, required_keys, signature_of, substitute, un
 
 MAX_SAFE_INTEGER = 2**53 - 1
 LONG_INTEGER = re.compile(r"-?[0-9]{16,}")
+#: What `str` returns for a finite Decimal.
+DECIMAL = re.compile(r"-?(?:0|[1-9][0-9]*)(\.[0-9]+)?(E[-+][0-9]+)?")
 DIGITS_TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
 #: In JSON whose digits are all 0: a key that may not have been a string.
 CONVERTED_KEY = re.compile(rb'"(?:-?0[-+.0e]*|true|false|null)":')
@@ -30,6 +33,13 @@ COLLECTIONS: dict[Any, Any] = {
     **dict.fromkeys((abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable), list),
     **dict.fromkeys((abc.Set, abc.MutableSet), set),
 }
+#: What restores each class of mapping from a dict. The others arrive as that dict.
+MAPPINGS: dict[Any, Any] = {
+    **{kind: kind for kind in (frozendict, OrderedDict, Counter, MappingProxyType)},
+    defaultdict: functools.partial(defaultdict, None),
+}
+#: It predates frozendict.
+MARSHAL_VERSION = 4
 
 _encode = json.JSONEncoder(allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode
 
@@ -64,7 +74,8 @@ def native_json(value: Any) -> str | None:
         text = _encode(value)
         shape = text.encode().translate(DIGITS_TO_ZERO)
         is_suspect = b"0" * 16 in shape or CONVERTED_KEY.search(shape)
-        return None if is_suspect and not is_native(value) else text
+        is_changed = not is_native(value) if is_suspect else find_disguised(value, "")
+        return None if is_changed else text
     except TypeError, ValueError, RecursionError:
         return None
 
@@ -72,9 +83,39 @@ def native_json(value: Any) -> str | None:
 def is_native(value: Any) -> bool:
     """Whether JSON returns an equal value in every language."""
     try:
-        return bool(json.loads(_encode(value), parse_int=_portable_integer) == value)
+        is_equal = json.loads(_encode(value), parse_int=_portable_integer) == value
+        return bool(is_equal) and not find_disguised(value, "")
     except TypeError, ValueError, RecursionError:
         return False
+
+
+def is_disguised(value: Any) -> bool:
+    """Whether `json` writes it as a dict or a list, although neither can stand in for it."""
+    return isinstance(value, frozendict) or (isinstance(value, tuple) and hasattr(value, "_fields"))
+
+
+def find_disguised(value: Any, path: str) -> tuple[str, Any] | None:
+    """The first such part of a value, with its path."""
+    with suppress(ValueError):
+        # This is faster than a walk, and accepts only exact built-in classes.
+        marshal.dumps(value, MARSHAL_VERSION)
+        return None
+    if is_disguised(value):
+        return path, value
+    found = (find_disguised(item, f"{path}.{key}") for key, item in _entries(value))
+    return next(filter(None, found), None)
+
+
+def has_bytes(annotation: Any, seen: tuple[Any, ...] = ()) -> bool:
+    """Whether the annotation decodes a string as Base64 anywhere."""
+    if not isinstance(annotation, type):
+        target = underlying(annotation)
+        parts = get_args(annotation) if target is annotation else (target,)
+        return annotation not in seen and any(has_bytes(one, (*seen, annotation)) for one in parts)
+    is_record = dataclasses.is_dataclass(annotation) or hasattr(annotation, "__total__")
+    if is_record and annotation not in seen:
+        return any(has_bytes(one, (*seen, annotation)) for one in field_types(annotation).values())
+    return issubclass(annotation, bytes | bytearray)
 
 
 def _portable_integer(digits: str) -> int | str:
@@ -267,18 +308,27 @@ def _restore(value: Any, annotation: Any, path: str, match: Match) -> Any:
         return _restore_record(value, kind, args, path, match)
     elif isinstance(value, dict) and issubclass(kind, abc.Mapping):
         keys, items = (*args, Any, Any)[:2]
-        return {
+        restored = {
             _restore_key(key, keys, f"a key of {path}"): restore(
                 item, items, f"{path}.{key}", match
             )
             for key, item in value.items()
         }
+        return MAPPINGS[kind](restored) if kind in MAPPINGS else restored
     elif isinstance(value, list) and (kind in COLLECTIONS or hasattr(kind, "_fields")):
         return _restore_items(value, kind, args, path, match)
     elif kind is int and isinstance(value, str) and LONG_INTEGER.fullmatch(value):
         return int(value)
     elif kind is float and type(value) is int:
         return value
+    elif (
+        kind in (int, float)
+        and match is Match.LOOSE
+        and type(value) is str
+        and DECIMAL.fullmatch(value)
+    ):
+        # During a deploy, a producer may already declare a Decimal.
+        return kind(value)
     if match is not Match.LOOSE:
         name = annotation.__name__ if isinstance(annotation, type) else annotation
         raise MismatchError(f"{path} is not a valid {name}")

@@ -132,7 +132,7 @@ export function sendEventCommand(): Command {
   return clientCommand("send-event", "send an event to a task, which may wait for it now or later")
     .argument("<id>", "task ID")
     .argument("<event>", "event name")
-    .argument("[data]", "event value as JSON; anything else is sent as a string", "null")
+    .argument("[data]", "event value as JSON; plain words are sent as a string", "null")
     .option(
       "--event-id <id>",
       "queue it behind earlier events of its name; a repeated ID is ignored",

@@ -51,7 +51,7 @@ export const USES_HELP = "amount that each start takes from a named limit (repea
 export function submitCommand(): Command {
   return clientCommand("submit", "submit a task")
     .argument("<type>", "task type, such as process")
-    .argument("[data]", "task data as JSON; anything else is sent as a string")
+    .argument("[data]", "task data as JSON; plain words are sent as a string")
     .option("--queue <name>", 'queue to submit to (default: "default")')
     .option("--priority <priority>", "high, normal, low or 0 to 9 (9 first)")
     .duration("--delay <time>", "delay before the task can run: 500ms, 10s, 5m")
@@ -163,16 +163,24 @@ function debounceOf(options: SubmitOptions): object | undefined {
 /**
  * Parses valid JSON, and returns any other text as a string.
  *
- * @throws ExitError for a malformed object or array, and for JSON that would not survive a round trip
+ * @throws ExitError for what looks like mistyped JSON, and for JSON that would not survive a round trip
  */
 export function parseData(text: string): unknown {
   const fault = jsonFaultOf(text);
   if (fault === undefined) return JSON.parse(text);
   if (fault.kind === "syntax") {
-    if (!/^\s*'?[[{]/.test(text)) return text;
-    throw usageError(`data ${fault.problem}; to send it as text, quote it as a JSON string`);
+    if (!looksLikeJson(text.trim())) return text;
+    const remedy = `write JSON, such as false, 5 or {"cents": 500}; to send text, quote it as a JSON string`;
+    throw usageError(`data ${fault.problem}: ${remedy}`);
   }
   throw usageError(`${["data", ...fault.path].join(".")} ${fault.problem}`);
+}
+
+/** Whether the text is a value in the notation of JSON or of another language. An empty one is usually an unset variable. */
+function looksLikeJson(text: string): boolean {
+  const isKeyword = /^(?:true|false|null|none|nil|undefined|nan|[+-]?inf)[,;]?$/i.test(text);
+  const isNumber = !Number.isNaN(Number(text.replaceAll(/[,_]/g, "")));
+  return isKeyword || isNumber || /^[[{"'“‘]/.test(text);
 }
 
 /** @throws ExitError if the text is not key=value */

@@ -214,7 +214,7 @@ export function editCommands(): readonly Command[] {
   return [
     clientCommand("edit", "change the data, priority or start time of a waiting task")
       .argument("<id>", ID_HELP)
-      .option("--data <data>", "new data as JSON; anything else is sent as a string")
+      .option("--data <data>", "new data as JSON; plain words are sent as a string")
       .addOption(
         new Option(
           "--job-data <data>",

@@ -1,11 +1,11 @@
 // Validates the arguments and results of steps, waits and children. An invalid step or wait fails the task without a retry.
 import { types } from "node:util";
 import {
-  LIMIT_LIMITS,
   RESERVED_STEP_PREFIX,
   STEP_LIMITS,
   SUBMISSION_LIMITS,
 } from "../../../contract/input/request-limits.js";
+import { delayMsOf, isDelay } from "../../../contract/input/retry-after.js";
 import { isPlain } from "../../../contract/input/text-rule.js";
 import {
   type ChildrenOptions,
@@ -76,11 +76,12 @@ export function validateDuration(field: string, ms: unknown): number {
 }
 
 /** @throws TypeError, which is retried, because the duration usually comes from a provider's response */
-export function validateBlock(name: unknown, forMs: unknown): BlockRequest {
+export function validateBlock(name: unknown, delay: unknown): BlockRequest {
   if (typeof name !== "string") throw new TypeError("ctx.limits.block: name must be a string");
-  if (typeof forMs === "number" && forMs >= 0 && forMs <= LIMIT_LIMITS.blockMs)
-    return { kind: "block", name, forMs: Math.ceil(forMs) };
-  throw new TypeError("ctx.limits.block: forMs must be a number of milliseconds, from 0 to a day");
+  if (isDelay(delay)) return { kind: "block", name, forMs: Math.ceil(delayMsOf(delay)) };
+  throw new TypeError(
+    "ctx.limits.block: delay must be a number of milliseconds, or a Retry-After header",
+  );
 }
 
 export function validateDate(date: unknown): number {

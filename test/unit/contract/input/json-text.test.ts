@@ -87,6 +87,15 @@ describe("a value to store", () => {
       return this.#cents;
     }
   }
+  class Token {
+    readonly #text = "secret";
+    reveal(): string {
+      return this.#text;
+    }
+  }
+  class Price extends Money {
+    readonly currency = "EUR";
+  }
 
   it.each<[string, unknown]>([
     [
@@ -104,9 +113,12 @@ describe("a value to store", () => {
     ["data.0 is binary data", [Buffer.from("a")]],
     ["data is binary data", new Float32Array(1)],
     ["data is a RegExp", /a/],
+    ["data is an object without public fields", new Token()],
+    ["data.0 is an object without public fields", [Object.create({ inherited: 1 })]],
     ["data.ids is a Map Iterator", { ids: new Map().keys() }],
     ["data.tags is a Set", { toJSON: () => ({ tags: new Set() }) }],
-    ["data is an object without public fields", new Money()],
+    ["data is an object whose cents is not a public field", new Money()],
+    ["data.price is an object whose cents is not a public field", { price: new Price() }],
   ])("is rejected: %s", (message, value) => {
     expect(() => stringifyField("data", value)).toThrow(message);
   });
@@ -114,6 +126,9 @@ describe("a value to store", () => {
   it("may have dates, instances and omitted properties", () => {
     class Order {
       readonly id = 1;
+      get label(): string {
+        return `order ${this.id}`;
+      }
     }
     const value = [
       new Date(0),

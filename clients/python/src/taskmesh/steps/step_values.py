@@ -44,7 +44,7 @@ CODE_ATTRIBUTES = ("code", "status", "status_code")
 ENVELOPE = "$python"
 MODEL_TAG = "$model"
 SUBPACKAGES = ("client", "steps", "transport", "worker")
-MAPPINGS = (dict, OrderedDict, Counter)
+MAPPINGS = (dict, frozendict, OrderedDict, Counter)
 SEQUENCES = (tuple, set, frozenset, deque)
 LEAF_TYPES = (int, bytes, bytearray, UUID, Decimal, datetime, date, time, timedelta, PurePosixPath)
 #: Tagged without their modules, some of which differ between Python versions.
