@@ -152,7 +152,7 @@ export const taskSection = {
         200: "Duplicate submission; returns the existing task.",
       },
       response: ({ submittedTask }) => submittedTask,
-      errors: ["unknown_type", "gone", "outcome_unknown"],
+      errors: ["unknown_type", "gone", "key_reused", "outcome_unknown"],
       preHandler: rejectSubmissionQuery,
       handle: async ({ request, reply, mesh, context: { config } }) => {
         const item = submissionFrom(request.body, submissionContext(request, config));
@@ -185,7 +185,14 @@ export const taskSection = {
             z.union([z.object({ task: submittedTask }), z.object({ error: problem })]),
           ),
         }),
-      errors: ["too_many_items", "unknown_type", "gone", "already_ended", "outcome_unknown"],
+      errors: [
+        "too_many_items",
+        "unknown_type",
+        "gone",
+        "key_reused",
+        "already_ended",
+        "outcome_unknown",
+      ],
       handle: "manual",
     },
     listTasks: {
@@ -288,7 +295,7 @@ export const taskSection = {
         const { id } = params;
         const longPoll = getRequestFrom(id, request.query, config.limits.waitMs);
         const task = await withClientSignal(reply, stopping, (signal) =>
-          mesh.get(longPoll.request, signal).catch((error: unknown) => {
+          mesh.get(longPoll.request, { signal }).catch((error: unknown) => {
             throw signal.aborted ? stoppingProblem() : error;
           }),
         );

@@ -46,6 +46,8 @@ export interface CallLimits {
    * have had no effect.
    */
   readonly onDelivery?: ((stage: "sent" | "returned") => void) | undefined;
+  /** If set, the call waits for its turn for as long as earlier calls are being served, and reports that wait here. */
+  readonly pauseTimeout?: ((until: Promise<unknown>) => void) | undefined;
   /** The size of a request that may take long to send. */
   readonly requestBytes?: number;
 }

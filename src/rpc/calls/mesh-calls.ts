@@ -13,20 +13,23 @@ import type { Operation } from "../../gen/mesh/v1/operation.js";
 import type { Task } from "../../gen/mesh/v1/task.js";
 import type {
   GetTaskRequest,
-  GetTaskResponse,
   SubmitTaskRequest,
   SubmitTaskResponse,
 } from "../../gen/mesh/v1/task_service.js";
 import type { CallerSignal, Submit } from "../../platform/tracing/send-spans.js";
 import { WeightedSemaphore } from "../../platform/collections/weighted-semaphore.js";
 import { GatheredBatch, sendAtomic } from "./atomic-batch.js";
+import { CallLine } from "./call-line.js";
+import { FinishWatch } from "./finish-watch.js";
 import {
   CALL_ATTEMPT_TIMEOUT_MS,
   CREDIT_WAIT_MS,
   HEALTH_RETRY_MS,
   HEALTH_ATTEMPT_TIMEOUT_MS,
+  MAX_LONG_POLLS,
   MAX_READS_IN_FLIGHT,
   MAX_SCANS_IN_FLIGHT,
+  MAX_WRITES_IN_FLIGHT,
   WAIT_SLACK_MS,
 } from "./fixed-limits.js";
 import { type CallLimits, MeshCaller } from "./mesh-caller.js";
@@ -78,13 +81,15 @@ export class MeshCalls {
   /** Admits large batches one at a time, as the leader accepts the earlier ones. */
   readonly #bulkAdmission = new WeightedSemaphore(1);
   readonly #atomicSender = randomUUID();
-  readonly #readSlots = new WeightedSemaphore(MAX_READS_IN_FLIGHT);
-  readonly #scanSlots = new WeightedSemaphore(MAX_SCANS_IN_FLIGHT);
+  readonly #lines = new Map<UnaryName, CallLine>();
+  readonly #finishWatch: FinishWatch;
+  #longPolls = 0;
 
   constructor(deps: MeshCallsDeps) {
     const { pool, peers, leaders, retryForMs } = deps;
     this.#deps = deps;
     this.#caller = new MeshCaller(pool, peers, leaders, retryForMs);
+    this.#finishWatch = new FinishWatch(deps);
     this.#interactive = this.#openLane(Math.max(CREDIT_WAIT_MS, retryForMs));
     this.#large = this.#openLane(Math.max(CREDIT_WAIT_MS, retryForMs));
     this.#bulk = this.#openLane(Infinity);
@@ -124,19 +129,28 @@ export class MeshCalls {
   }
 
   /**
-   * Calls a unary operation. Submissions use `submit`, which makes them safe to resend.
+   * Calls a unary operation in its turn. Submissions use `submit`, which makes them safe to resend.
+   * @param request or a function that builds it when its turn has come, if it can expire
    * @throws MeshRejection if the mesh rejects the call or does not respond in time
    */
-  async call<Name extends Exclude<UnaryName, "submitTask" | "submitTasks">>(
+  call<Name extends Exclude<UnaryName, "submitTask" | "submitTasks">>(
     name: Name,
-    request: RequestOf<Name>,
+    request: RequestOf<Name> | (() => RequestOf<Name>),
     limits?: CallLimits,
   ): Promise<ResponseOf<Name>> {
-    const invoke = (): Promise<ResponseOf<Name>> => this.#caller.invoke(name, request, limits);
-    const { right, scans }: RpcRow = RPCS[name];
-    if (right !== "read") return invoke();
-    const slots = scans === true ? this.#scanSlots : this.#readSlots;
-    return this.#withSlot(slots, limits, invoke, this.#caller.outageFor(name));
+    const build =
+      typeof request === "function" ? (request as () => RequestOf<Name>) : () => request;
+    return this.#lineOf(name).run(limits, () => this.#caller.invoke(name, build(), limits));
+  }
+
+  /** Each operation has a line of its own, so that one that waits for Redis delays no other. */
+  #lineOf(name: UnaryName): CallLine {
+    return this.#lines.getOrInsertComputed(name, () => {
+      const { right, scans }: RpcRow = RPCS[name];
+      const maxReads = scans === true ? MAX_SCANS_IN_FLIGHT : MAX_READS_IN_FLIGHT;
+      const maxInFlight = right === "read" ? maxReads : MAX_WRITES_IN_FLIGHT;
+      return new CallLine(maxInFlight, this.#caller.outageFor(name), this.#deps.retryForMs);
+    });
   }
 
   /** Like a wait for a result, it holds no slot. @throws MeshRejection */
@@ -153,26 +167,6 @@ export class MeshCalls {
     return readNodeLog(this.#deps, request, () =>
       this.#caller.invoke("getCluster", { withoutCounts: true }),
     );
-  }
-
-  /**
-   * Runs a read once a slot is free. While it waits, it costs the mesh nothing and its timeout has not started.
-   */
-  async #withSlot<T>(
-    slots: WeightedSemaphore,
-    { retryForMs = this.#deps.retryForMs, signal }: CallLimits = {},
-    read: () => Promise<T>,
-    outage = this.outage,
-  ): Promise<T> {
-    if (!(await outage.acquire(slots, Math.max(CREDIT_WAIT_MS, retryForMs)))) {
-      throw unavailable("overloaded", "too many reads are waiting for the mesh");
-    }
-    try {
-      signal?.throwIfAborted();
-      return await read();
-    } finally {
-      slots.release(1);
-    }
   }
 
   /**
@@ -246,7 +240,9 @@ export class MeshCalls {
   ): Promise<SubmitTaskResponse[]> {
     const { recent, spans } = this.#deps;
     const sender = { caller: this.#caller, sender: this.#atomicSender };
-    const batch = new GatheredBatch(tasks.length, (items) => sendAtomic(sender, items, limits));
+    const batch = new GatheredBatch(tasks.length, (items) =>
+      this.#lineOf("submitTasks").run(limits, () => sendAtomic(sender, items, limits)),
+    );
     const responses = tasks.map((task, position) => {
       const add: Submit = (item) => batch.add(position, item);
       return recent.wrapSubmit(spans?.wrapSubmit(add) ?? add)(this.#withId(task));
@@ -281,34 +277,43 @@ export class MeshCalls {
 
   /**
    * Reads a task. Tasks submitted through this gateway have read-your-writes consistency.
-   * @throws MeshRejection, or the reason of `signal`
+   * @throws MeshRejection, or the reason of the signal
    */
-  async get(
+  async get(request: GetTaskRequest, limits: CallLimits): Promise<Task> {
+    if (request.waitMs === 0)
+      return this.#lineOf("getTask").run(limits, () => this.#read(request, limits));
+    if (this.#longPolls >= MAX_LONG_POLLS) {
+      const read = (index: number): Promise<Task> =>
+        this.get({ ...request, waitMs: 0, minIndex: Math.max(request.minIndex, index) }, limits);
+      return this.#finishWatch.wait(request, read, limits.signal);
+    }
+    this.#longPolls += 1;
+    try {
+      return await this.#read(request, limits);
+    } finally {
+      this.#longPolls -= 1;
+    }
+  }
+
+  async #read(
     request: GetTaskRequest,
-    signal: AbortSignal,
-    retryForMs = this.#deps.retryForMs,
+    { signal, retryForMs = this.#deps.retryForMs }: CallLimits,
   ): Promise<Task> {
     const deadlineMs = performance.now() + request.waitMs;
-    const read = (): Promise<GetTaskResponse> =>
-      this.#caller.call({
-        // Only a unary call can be cancelled at the node.
-        stub: request.waitMs > 0 ? stubOf("getTask") : this.#caller.cheapestStub("getTask"),
-        request: () => ({
-          ...request,
-          minIndex: Math.max(request.minIndex, this.#deps.recent.indexOf(request.id)),
-          waitMs: request.waitMs && Math.max(0, Math.ceil(deadlineMs - performance.now())),
-        }),
-        target: request.linearizable ? "leader" : "any",
-        repeat: "none",
-        tryMs: request.waitMs + (request.waitMs === 0 ? CALL_ATTEMPT_TIMEOUT_MS : WAIT_SLACK_MS),
-        retryForMs: request.waitMs + retryForMs,
-        signal,
-      });
-    // A read that waits for a result costs nothing, so it does not hold a slot.
-    const limits = { retryForMs, signal };
-    const { task } = await (request.waitMs > 0
-      ? read()
-      : this.#withSlot(this.#readSlots, limits, read));
+    const { task } = await this.#caller.call({
+      // Only a unary call can be cancelled at the node.
+      stub: request.waitMs > 0 ? stubOf("getTask") : this.#caller.cheapestStub("getTask"),
+      request: () => ({
+        ...request,
+        minIndex: Math.max(request.minIndex, this.#deps.recent.indexOf(request.id)),
+        waitMs: request.waitMs && Math.max(0, Math.ceil(deadlineMs - performance.now())),
+      }),
+      target: request.linearizable ? "leader" : "any",
+      repeat: "none",
+      tryMs: request.waitMs + (request.waitMs === 0 ? CALL_ATTEMPT_TIMEOUT_MS : WAIT_SLACK_MS),
+      retryForMs: request.waitMs + retryForMs,
+      signal,
+    });
     return requirePresent(task);
   }
 

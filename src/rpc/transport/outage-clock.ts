@@ -53,16 +53,28 @@ export class OutageClock {
     return () => clearTimeout(timer);
   }
 
-  /** Resolves to true once a slot is acquired, or to false after the timeout. The outage's backlog postpones it too. */
-  async acquire(slots: WeightedSemaphore, timeoutMs: number): Promise<boolean> {
+  /**
+   * Resolves to true once a slot is acquired, or to false after the timeout. The outage's backlog postpones it too.
+   * @param progressAtMs the timeout also starts again at this time, by `performance.now`
+   */
+  async acquire(
+    slots: WeightedSemaphore,
+    timeoutMs: number,
+    progressAtMs = (): number => -Infinity,
+  ): Promise<boolean> {
     if (slots.tryAcquire(1)) return true;
     const startedAtMs = performance.now();
-    if (await slots.acquire(1, timeoutMs)) return true;
-    if (this.#postponedCalls >= MAX_POSTPONED_CALLS) return false;
-    this.#postponedCalls += 1;
-    let isAcquired = false;
-    while (!isAcquired && this.leftMs(this.#drainedAtMs, timeoutMs) > 0)
-      isAcquired = await slots.acquire(1, timeoutMs);
+    let isPostponed = false as boolean;
+    const isAcquired = await slots.acquire(1, timeoutMs, () => {
+      if (!isPostponed) {
+        if (this.#postponedCalls >= MAX_POSTPONED_CALLS) return 0;
+        this.#postponedCalls += 1;
+        isPostponed = true;
+      }
+      const sinceMs = Math.max(this.#drainedAtMs, progressAtMs());
+      return Math.min(timeoutMs, this.leftMs(sinceMs, timeoutMs));
+    });
+    if (!isPostponed) return isAcquired;
     this.#postponedCalls -= 1;
     if (isAcquired && startedAtMs < this.#endMs) this.#drainedAtMs = performance.now();
     return isAcquired;

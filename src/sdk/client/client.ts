@@ -223,11 +223,7 @@ export class Client<Types extends TaskTypes = TaskTypes> {
   async get(id: string, call: CallOptions = {}): Promise<Task> {
     requireString("id", id);
     const request = { id, waitMs: 0, linearizable: false, minIndex: 0 };
-    return taskFrom(
-      await this.#calls.run(call, ({ limits }) =>
-        this.#mesh.get(request, limits.signal, limits.retryForMs),
-      ),
-    );
+    return taskFrom(await this.#calls.run(call, ({ limits }) => this.#mesh.get(request, limits)));
   }
 
   /** Returns the newest task that matches, such as `{ uniqueKey: "order-17" }`, or undefined. */

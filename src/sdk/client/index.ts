@@ -67,6 +67,7 @@ export type {
   LimitSettings,
 } from "./limits.js";
 export type {
+  PutOptions,
   Schedule,
   ScheduledTask,
   ScheduleOptions,

@@ -5,14 +5,14 @@ import {
   removeKeyInParts,
   wireLimit,
 } from "../../contract/resources/limit.js";
+import { type Delay, delayMsOf, isDelay } from "../../contract/input/retry-after.js";
 import { NO_CHANGE_RULE } from "../../contract/resources/queue.js";
 import { invalidField } from "../../rpc/calls/client-errors.js";
 import {
   KEY,
   NAME,
-  requireOptions,
   requireString,
-  UINT32,
+  requireValues,
   validateOptions,
 } from "../../rpc/calls/option-rules.js";
 import { requirePresent } from "../../rpc/calls/responses.js";
@@ -24,14 +24,14 @@ import { itemsOf, type SendRequest } from "./requests.js";
 /** Changes to a key's limits. An omitted field stays, and null removes it. */
 export interface KeyLimits extends Pick<QueueLimits, "concurrency" | "rate"> {
   /** The limits replace `perKey` of this queue. Default: they apply to the key's tasks in all queues together. */
-  readonly queue?: string | undefined;
+  readonly queue?: string;
   /** How many tasks the key starts in one turn. Default: 1. */
   readonly weight?: number | null | undefined;
 }
 
 export interface KeyOptions extends CallOptions {
   /** Default: every queue that the token may access. */
-  readonly queue?: string | undefined;
+  readonly queue?: string;
 }
 
 export interface KeySettings extends Pick<Queue, "paused" | "concurrency" | "rate"> {
@@ -85,6 +85,7 @@ export class Keys {
   /** Changes the limits that you pass, also for the tasks that already wait. */
   async limit(key: string, limits: KeyLimits, options: CallOptions = {}): Promise<Key> {
     validateLimits({ queue: NAME, concurrency, rate, weight }, limits);
+    requireValues(limits, "concurrency", "rate", "weight");
     const { queue, ...fields } = limits;
     const change = wireLimit(fields);
     if (change.only === "") throw invalidField("limits", NO_CHANGE_RULE);
@@ -154,16 +155,20 @@ export class Limits {
     return NAMED_LIMIT.value(requirePresent(limit));
   }
 
-  /** Holds back every task that uses the limit. A block that lasts longer stays, except that 0 ends it. */
-  async block(name: string, forMs: number, options: CallOptions = {}): Promise<Limit> {
+  /**
+   * Holds back every task that uses the limit, for up to a day. A block that lasts longer stays, except that 0 ends it.
+   * @param delay milliseconds, or a Retry-After header as the response has it
+   */
+  async block(name: string, delay: Delay, options: CallOptions = {}): Promise<Limit> {
     requireString("name", name);
-    requireOptions({ forMs: UINT32 }, { forMs }, "forMs");
-    validateOptions({ forMs: UINT32 }, { forMs });
+    if (!isDelay(delay))
+      throw invalidField("delay", "must be a number of milliseconds, or a Retry-After header");
+    const forMs = Math.ceil(delayMsOf(delay));
     const { limit } = await this.#request("blockLimit", { name, forMs }, options);
     return NAMED_LIMIT.value(requirePresent(limit));
   }
 
-  /** Existing tasks no longer wait for the limit, and new ones cannot use it. */
+  /** @throws RefusedError "not_deletable" if a schedule or an unfinished task uses the limit */
   async delete(name: string, options: CallOptions = {}): Promise<void> {
     requireString("name", name);
     await this.#request("deleteLimit", { name }, options);
@@ -178,6 +183,7 @@ function checkedKey(key: string): string {
 
 function splitOptions(options: KeyOptions): { queue: string; call: CallOptions } {
   validateOptions({ queue: NAME, ...CALL_RULES }, options);
+  requireValues(options, ...Object.keys(CALL_RULES));
   const { queue = "", ...call } = options;
   return { queue, call };
 }

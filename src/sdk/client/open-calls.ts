@@ -139,11 +139,16 @@ export class OpenCalls {
           if (timeoutMs !== undefined && group.has(openCall))
             stopTimer = outage.startTimer(timeoutMs, expire);
         };
-        const openCall = new OpenCall(retryForMs, reject, restartTimer);
+        const openCall = new OpenCall(
+          retryForMs,
+          outage !== OutageClock.FIXED,
+          reject,
+          restartTimer,
+        );
         group.add(openCall);
         if (signal !== undefined) this.#signals.join(signal, openCall);
         const expire = (): void => {
-          if (openCall.isWaitingForMemory) return;
+          if (openCall.isPaused) return;
           const message = `no response within ${timeoutMs} ms: ${timeoutDetail ?? openCall.effectDescription}`;
           const { mismatch: cause, hint } = this.#diagnose();
           openCall.hint = hint;
@@ -186,10 +191,17 @@ export class OpenCall {
   readonly #retryForMs: number;
   readonly #onAbort: (reason: unknown) => void;
   readonly #restartTimeout: () => void;
-  #pausedWrites = 0;
+  readonly #hasDefaultTimeout: boolean;
+  #pauses = 0;
 
   /** @param onAbort called once with the reason */
-  constructor(retryForMs: number, onAbort: (reason: unknown) => void, restartTimeout: () => void) {
+  constructor(
+    retryForMs: number,
+    hasDefaultTimeout: boolean,
+    onAbort: (reason: unknown) => void,
+    restartTimeout: () => void,
+  ) {
+    this.#hasDefaultTimeout = hasDefaultTimeout;
     this.#restartTimeout = restartTimeout;
     this.#retryForMs = retryForMs;
     this.#onAbort = onAbort;
@@ -211,6 +223,7 @@ export class OpenCall {
       signal: this.#controller.signal,
       retryForMs: this.#retryForMs,
       onDelivery: (stage) => (this.#deliveries += stage === "sent" ? 1 : -1),
+      pauseTimeout: this.#hasDefaultTimeout ? (until) => void this.#pause(until) : undefined,
     };
   }
 
@@ -221,20 +234,25 @@ export class OpenCall {
       : "this request was not accepted and changed nothing";
   }
 
-  get isWaitingForMemory(): boolean {
-    return this.#pausedWrites > 0;
+  /** Whether it waits for its turn, or for memory in Redis. Its timeout starts again afterwards. */
+  get isPaused(): boolean {
+    return this.#pauses > 0;
+  }
+
+  async #pause(until: Promise<unknown>): Promise<void> {
+    this.#pauses += 1;
+    try {
+      await until;
+    } finally {
+      this.#pauses -= 1;
+      this.#restartTimeout();
+    }
   }
 
   /** Makes a write that adds data. If a handler makes it, the call does not time out while Redis is full. */
   write<T>(send: (writer?: Writer) => Promise<T>): Promise<T> {
     return writeIn(writerTracker.scopeOfWrite(), send, async (pause) => {
-      this.#pausedWrites += 1;
-      try {
-        await pause;
-      } finally {
-        this.#pausedWrites -= 1;
-        this.#restartTimeout();
-      }
+      await this.#pause(pause);
       if (this.#isAborted) throw this.#reason;
     });
   }

@@ -7,6 +7,7 @@ import {
   type UnaryName,
 } from "../../contract/operations.js";
 import type { Writer } from "../../gen/mesh/v1/writer.js";
+import { stoppable } from "../../platform/collections/stoppable.js";
 import type { MeshCalls } from "../../rpc/calls/mesh-calls.js";
 import { newOperation } from "../../rpc/transport/operation-id.js";
 import type { CallOptions, OpenCalls } from "./open-calls.js";
@@ -23,8 +24,11 @@ export function requestSender(mesh: MeshCalls, calls: OpenCalls): SendRequest {
     const { changes }: RpcRow = RPCS[name];
     return calls.run(options, (call) => {
       const send = (writer?: Writer): Promise<ResponseOf<typeof name>> => {
-        const operation = changes === true && { operation: newOperation(Date.now()) };
-        return mesh.call(name, { ...fields, ...operation, ...(writer && { writer }) }, call.limits);
+        const request = (): typeof fields => {
+          const operation = changes === true && { operation: newOperation(Date.now()) };
+          return { ...fields, ...operation, ...(writer && { writer }) };
+        };
+        return mesh.call(name, request, call.limits);
       };
       return name === "sendEvent" || name === "editTask" ? call.write(send) : send();
     });
@@ -32,13 +36,15 @@ export function requestSender(mesh: MeshCalls, calls: OpenCalls): SendRequest {
 }
 
 /** Yields every item in order. Pages are fetched on demand, until the cursor `next` is empty. */
-export async function* itemsOf<Item>(
+export function itemsOf<Item>(
   fetchPage: (cursor: string) => Promise<{ readonly items: Item[]; readonly next: string }>,
 ): AsyncGenerator<Item, void, void> {
-  let cursor = "";
-  do {
-    const page = await fetchPage(cursor);
-    yield* page.items;
-    cursor = page.next;
-  } while (cursor !== "");
+  return stoppable(async function* (stopped) {
+    let cursor = "";
+    do {
+      const page = await fetchPage(cursor);
+      yield* page.items;
+      cursor = page.next;
+    } while (cursor !== "" && !stopped.aborted);
+  });
 }

@@ -95,6 +95,11 @@ export interface Schedule {
   readonly updatedAt: Date;
 }
 
+export interface PutOptions extends CallOptions {
+  /** Also replace a schedule whose task has another queue or concurrency key, instead of failing. */
+  readonly takeOver?: boolean | undefined;
+}
+
 export interface SyncOptions extends CallOptions {
   /** Take over listed schedules that have another owner or none, instead of failing. */
   readonly takeOver?: boolean | undefined;
@@ -152,14 +157,19 @@ export class Schedules<Types extends TaskTypes> {
     this.#resultOf = resultOf;
   }
 
-  /** Creates or replaces a schedule. */
+  /**
+   * Creates or replaces a schedule.
+   *
+   * @throws RefusedError "invalid_field" if the name belongs to a schedule with another queue or concurrency key
+   */
   async put(
     name: string,
     definition: ScheduleOptions<Types> | Schedule,
-    options: CallOptions = {},
+    { takeOver, ...options }: PutOptions = {},
   ): Promise<Schedule> {
     requireString("name", name);
-    const request = await this.#putRequest(name, definition);
+    validateOptions({ takeOver: FLAG, ...CALL_RULES }, { takeOver, ...options });
+    const request = { ...(await this.#putRequest(name, definition)), takeOver };
     const response = await this.#request("putSchedule", request, options);
     return scheduleFrom(requirePresent(response.schedule));
   }

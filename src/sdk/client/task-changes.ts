@@ -1,5 +1,6 @@
 // Streams task changes, once each and in order, even across node failures.
 import { textOrNull } from "../../contract/resources/fields.js";
+import { stoppable } from "../../platform/collections/stoppable.js";
 import type { MeshClient } from "../../rpc/calls/mesh-client.js";
 import { positionAfter, type WatchRequest, type WatchStep } from "../../rpc/calls/task-watch.js";
 import { type AttemptOutcomeWord, outcomeName, statusName } from "../../contract/resources/task.js";
@@ -8,18 +9,19 @@ import { toClientError, invalidField, RefusedError } from "../../rpc/calls/clien
 import {
   validateOptions,
   NAME,
+  requireValues,
   type Rules,
   STRING,
   STRINGS,
 } from "../../rpc/calls/option-rules.js";
 import type { TaskStatus } from "../../contract/task-types/task.js";
 
-/** Selects the changes to watch. Default: all. */
+/** Selects the changes to watch. Default: all. A field without a value is rejected. */
 export interface WatchFilter {
   /** Watch only these tasks. If it is empty, the watch finishes immediately. */
-  readonly ids?: readonly string[] | undefined;
-  readonly type?: string | undefined;
-  readonly queue?: string | undefined;
+  readonly ids?: readonly string[];
+  readonly type?: string;
+  readonly queue?: string;
   /** Resume after the change with this `eventId`. Default: start from now. */
   readonly lastEventId?: string | undefined;
 }
@@ -85,7 +87,12 @@ export class TaskChanges implements AsyncIterable<TaskChange> {
   }
 
   /** @throws RefusedError "events_gone" if missed changes are no longer retained */
-  async *[Symbol.asyncIterator](): AsyncGenerator<TaskChange, void, void> {
+  [Symbol.asyncIterator](): AsyncGenerator<TaskChange, void, void> {
+    return stoppable((stopped) => this.#changes(stopped));
+  }
+
+  async *#changes(stopped: AbortSignal): AsyncGenerator<TaskChange, void, void> {
+    stopped.addEventListener("abort", () => this.#stop.abort(stopped.reason));
     try {
       await this.ready();
       let step = await this.#firstStep;
@@ -116,6 +123,7 @@ const RULES: Rules<WatchFilter> = {
 };
 
 function requestOf(filter: WatchFilter): WatchRequest {
+  requireValues(filter, "lastEventId");
   validateOptions(RULES, filter);
   const { ids = [], type = "", queue = "", lastEventId } = filter;
   const from = lastEventId === undefined ? undefined : positionAfter(lastEventId);

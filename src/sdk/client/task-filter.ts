@@ -4,7 +4,7 @@ import { statusByName, WAIT_REASONS } from "../../contract/resources/task.js";
 import { type TaskFilter as WireFilter, TaskOrder } from "../../gen/mesh/v1/task_selection.js";
 import {
   validateOptions,
-  isObject,
+  requireValues,
   isOneOf,
   type Rule,
   KEY,
@@ -17,44 +17,45 @@ import {
 
 type OneOrMore<Value> = Value | readonly Value[];
 
-/** A task must match every field that is set. An empty array matches no task. */
+/** A task must match every field. An empty array matches no task, and a field without a value is rejected. */
 export interface TaskFilter {
-  readonly status?: OneOrMore<keyof typeof statusByName> | undefined;
-  readonly type?: OneOrMore<string> | undefined;
-  readonly queue?: OneOrMore<string> | undefined;
+  readonly status?: OneOrMore<keyof typeof statusByName>;
+  readonly type?: OneOrMore<string>;
+  readonly queue?: OneOrMore<string>;
   /** Worker of the current or last attempt. */
-  readonly worker?: OneOrMore<string> | undefined;
+  readonly worker?: OneOrMore<string>;
   /** One concurrency key, matched exactly. */
-  readonly concurrencyKey?: string | undefined;
+  readonly concurrencyKey?: string;
   /**
    * Finds tasks without a scan, whether or not they have finished. Combine it with `queue` or `type` to select
    * one scope.
    */
-  readonly uniqueKey?: string | undefined;
-  readonly debounceKey?: string | undefined;
+  readonly uniqueKey?: string;
+  readonly debounceKey?: string;
   /** Finds the task for 24 hours. A key with `keyScope: "queue"` also needs its `queue`. */
-  readonly idempotencyKey?: string | undefined;
+  readonly idempotencyKey?: string;
   /** ID of the task whose handler submitted the matching tasks. */
-  readonly parent?: string | undefined;
+  readonly parent?: string;
   /** Submitted at this time or later. */
-  readonly from?: Date | undefined;
+  readonly from?: Date;
   /** Submitted before this time. */
-  readonly to?: Date | undefined;
+  readonly to?: Date;
   /** Finished at this time or later. */
-  readonly finishedFrom?: Date | undefined;
+  readonly finishedFrom?: Date;
   /** Finished before this time. */
-  readonly finishedTo?: Date | undefined;
+  readonly finishedTo?: Date;
   /** Selects scheduled tasks by what they wait for. */
-  readonly waitingFor?:
-    OneOrMore<"delay" | "retry" | "sleep" | "event" | "children" | "dependencies"> | undefined;
+  readonly waitingFor?: OneOrMore<
+    "delay" | "retry" | "sleep" | "event" | "children" | "dependencies"
+  >;
   /** The exact ID of a BullMQ or Celery job. */
-  readonly jobId?: string | undefined;
+  readonly jobId?: string;
   /** The exact name of a BullMQ or Celery job. */
-  readonly jobName?: string | undefined;
+  readonly jobName?: string;
   /** Matches an id, or searches `data`, `metadata`, `error` and keys for this text. A bulk action matches only whole words. */
-  readonly text?: string | undefined;
+  readonly text?: string;
   /** Searches `error` for this text. */
-  readonly error?: string | undefined;
+  readonly error?: string;
   /** Sort order by submission time. Default: "newest". */
   readonly order?: "newest" | "oldest" | undefined;
 }
@@ -101,6 +102,7 @@ export function selectionOf(input: TaskFilter): {
   readonly filter: WireFilter;
   readonly order: TaskOrder;
 } {
+  requireValues(input, "order");
   const filter = withoutNulls(input);
   validateOptions(RULES, filter);
   const reasons = listOf(filter.waitingFor);
@@ -132,19 +134,14 @@ export function selectionOf(input: TaskFilter): {
 }
 
 /**
- * Rejects empty selectors, for calls in which ignoring one would pick the wrong tasks. A missing value is
- * usually a bug.
+ * Rejects a filter without a field, for calls that would then pick the wrong tasks.
  * @throws RefusedError "invalid_field"
  */
 export function requireSelectors(
   filter: object,
   emptyRule = "is empty: give at least one field, such as a queue or a status",
 ): void {
-  if (!isObject(filter)) throw invalidField("filter", "must be an object");
-  for (const [name, value] of Object.entries(filter) as [string, unknown][]) {
-    if (value === undefined || value === null || value === "")
-      throw invalidField(name, "is empty, which would match every task: give a value, or omit it");
-  }
+  requireValues(filter, "order");
   if (Object.keys(filter).every((name) => name === "order"))
     throw invalidField("filter", emptyRule);
 }

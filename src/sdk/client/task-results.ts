@@ -66,13 +66,13 @@ export class TaskResults {
 async function waitForFinish(
   mesh: Pick<MeshClient, "get">,
   id: string,
-  { signal, retryForMs }: OpenCall["limits"],
+  limits: OpenCall["limits"],
 ): Promise<WireTask> {
   let waitMs = LONG_POLL_MS;
   for (;;) {
     const request = { id, waitMs, linearizable: false, minIndex: 0 };
     try {
-      const task = await mesh.get(request, signal, retryForMs);
+      const task = await mesh.get(request, limits);
       if (isTerminal(task.status)) return task;
       if (waitMs > 0) continue;
     } catch (error) {
@@ -85,6 +85,6 @@ async function waitForFinish(
       }
       if (httpStatus < 500) throw error;
     }
-    await sleep(POLL_MS, undefined, { signal });
+    await sleep(POLL_MS, undefined, { signal: limits.signal });
   }
 }

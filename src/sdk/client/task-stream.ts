@@ -1,5 +1,6 @@
 // Iterates over the live output of a task.
 import { type StreamItem, streamItemOf } from "../../contract/resources/stream-item.js";
+import { stoppable } from "../../platform/collections/stoppable.js";
 import { toClientError } from "../../rpc/calls/client-errors.js";
 import {
   FLAG,
@@ -21,27 +22,26 @@ export interface StreamOptions extends Pick<CallOptions, "signal"> {
 const RULES: Rules<StreamOptions> = { after: STRING, descendants: FLAG, signal: CALL_RULES.signal };
 
 /** @param closing aborted when the client closes */
-export async function* streamOf(
+export function streamOf(
   reader: StreamReader,
   id: string,
   options: StreamOptions,
   closing: AbortSignal,
-): AsyncGenerator<StreamItem, void, void> {
-  requireString("id", id);
-  validateOptions(RULES, options);
-  const { after = "", descendants = false, signal = closing } = options;
-  const stop = new AbortController();
-  const stopSignal = AbortSignal.any([stop.signal, signal, closing]);
-  try {
-    for await (const { items } of reader.pages({ id, after, descendants }, stopSignal)) {
-      for (const item of items) {
-        stopSignal.throwIfAborted();
-        yield streamItemOf(item);
+): AsyncIterable<StreamItem> {
+  return stoppable(async function* (stopped) {
+    requireString("id", id);
+    validateOptions(RULES, options);
+    const { after = "", descendants = false, signal = closing } = options;
+    const stopSignal = AbortSignal.any([stopped, signal, closing]);
+    try {
+      for await (const { items } of reader.pages({ id, after, descendants }, stopSignal)) {
+        for (const item of items) {
+          stopSignal.throwIfAborted();
+          yield streamItemOf(item);
+        }
       }
+    } catch (error) {
+      throw toClientError(error);
     }
-  } catch (error) {
-    throw toClientError(error);
-  } finally {
-    stop.abort();
-  }
+  });
 }

@@ -24,7 +24,6 @@ const CANNOT_LIST = new WeakSet<RelayMesh>();
 /** The mesh keeps an idempotency key for 24 hours. An older row is first looked up by its ID. */
 const KEY_TRUSTED_MS = 23 * 3_600_000;
 const RELAYED: Verdict = { status: "relayed" };
-const NEVER_ABORTED = new AbortController().signal;
 
 export type RelayMesh = Pick<MeshCalls, "submitAll" | "call" | "get">;
 
@@ -154,7 +153,7 @@ export class Batch {
       oldItems.map(async (item) => {
         const request = { id: item.row.id, waitMs: 0, linearizable: true, minIndex: 0 };
         try {
-          await this.#mesh.get(request, NEVER_ABORTED);
+          await this.#mesh.get(request, {});
           this.verdicts.set(item.row, RELAYED);
         } catch (error) {
           if (codeOf(error) !== "not_found") this.#fail(item, error);

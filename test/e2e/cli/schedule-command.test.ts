@@ -47,9 +47,11 @@ describe("taskmesh schedule", { timeout: 120_000 }, () => {
   });
 
   test("--replace resets the fields that are not specified", async () => {
-    await put("full", FULL_SCHEDULE);
+    await put("replaced", FULL_SCHEDULE);
+    const rejected = await run("schedule", "replaced", ...definition, "--replace");
+    expect(rejected.stderr).toContain("another queue");
 
-    expect(await schedule("full", ...definition, "--replace")).toMatchObject({
+    expect(await schedule("replaced", ...definition, "--replace", "--take-over")).toMatchObject({
       timezone: "UTC",
       misfire: "once",
       startAt: null,
@@ -62,7 +64,7 @@ describe("taskmesh schedule", { timeout: 120_000 }, () => {
     await schedule("held", ...definition, "--paused");
     expect((await schedule("held", "--queue", "other")).paused).toBe(true);
     expect((await schedule("held", ...definition)).paused).toBe(true);
-    expect((await schedule("held", ...definition, "--replace")).paused).toBe(false);
+    expect((await schedule("held", ...definition, "--replace", "--take-over")).paused).toBe(false);
 
     await schedule("held", "--pause");
     expect((await schedule("held", ...definition)).paused).toBe(true);

@@ -276,9 +276,11 @@ describe("keys", () => {
 
     await expect(client.submit("echo", 1, { [key]: "" })).rejects.toMatchObject({ field: key });
     expect([charge.created, receipt.created]).toEqual([true, true]);
-    expect(
-      await mesh.http.submit({ type: "echo", data: 1, queue: "meta", ...options }),
-    ).toMatchObject({ id: charge.id, keyScope: "type", differs: ["queue"] });
+    expect(await mesh.http.submit({ type: "echo", data: 2, ...options })).toMatchObject({
+      id: charge.id,
+      keyScope: "type",
+      differs: ["data"],
+    });
     expect(await client.find({ [key]: "order-17", type: "other" })).toMatchObject({
       id: receipt.id,
     });
@@ -359,7 +361,7 @@ test("an empty list selects nothing, and every task needs all: true", async () =
       body: { count: 0 },
     });
   expect(await post("/dead-letters/retry", { ids: [] })).toMatchObject({ body: { retried: 0 } });
-  expect(() => client.watch({ queue: "" })).toThrow("queue must be a non-empty string");
+  expect(() => client.watch({ queue: "" })).toThrow("queue is empty");
   expect(await post("/tasks/actions", { action: "cancel", filter: {} })).toMatchObject({
     status: 422,
     body: { detail: expect.stringContaining("all: true") as unknown },
