@@ -9,6 +9,11 @@ export interface Chunk {
   readonly restarted: boolean;
 }
 
+/** Inside a worker, it takes the number of a chunk that is never sent, so that the stream gets a gap. */
+export const GAP_CHUNK = "";
+/** The step of a chunk that any of several running steps may have caused. It is never restarted. */
+export const SHARED_STEP = "taskmesh:shared";
+
 const HEADER = /^([=!])([^\n]{0,4096})\n/;
 
 export function encodeChunk({ json, step, restarted }: Chunk): string {

@@ -76,8 +76,6 @@ export const LEASE_REVOKED = "the leader did not hear of the node";
 export const UNSTARTED = "unstarted";
 /** The hand-back reason of a task whose write was rejected with `WRITER_FIELD`. The leader delays the task. */
 export const REDIS_FULL = "Redis is full";
-/** The cause that the leader records for the tasks of a batch that failed as a whole. */
-export const BATCH_FAILED = "its batch failed";
 /** The field of an "overloaded" error if running attempts have used up the reserve of a full Redis. */
 export const WRITER_FIELD = "writer";
 /** How long such a write waits before it is sent again. */
@@ -114,7 +112,7 @@ export const PREFETCH_WAIT_MS = 100;
 export const PERMIT_MS = 800;
 /** The longest permit that a worker with slow round trips can request. */
 export const MAX_PERMIT_MS = 8_000;
-/** The maximum time that an ordered key waits for a handler that was aborted and has not returned. */
+/** The maximum time that a key or a limit waits for a handler that was aborted and has not returned. */
 export const KEY_HOLD_MS = 30_000;
 
 /** Whether the task was assigned ahead of a free slot. It may have started since. */
@@ -143,16 +141,6 @@ export function isIsolated(task: Losses): boolean {
 export function slotCountOf(assignments: readonly Pick<Assignment, "taskId" | "batch">[]): number {
   if (assignments.every(({ batch }) => batch === undefined)) return assignments.length;
   return new Set(assignments.map(({ batch, taskId }) => batch?.id ?? taskId)).size;
-}
-
-/** Whether the next task of the same ordered or debounce key must wait for this one's handler. */
-export function hasOrderedKey(
-  { assignment }: RunningTask,
-  { debounce }: TaskDefinition,
-  isOrdered: ((queue: string) => boolean) | undefined,
-): boolean {
-  if (debounce !== undefined) return true;
-  return assignment.concurrencyKey !== undefined && isOrdered?.(assignment.queue) === true;
 }
 
 /**

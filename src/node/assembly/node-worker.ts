@@ -1,6 +1,6 @@
 // Wires up a node's worker: its handlers, the agent that runs them under a lease, the stream to the leader, and
 // draining.
-import { hasOrderedKey, MAX_PREFETCH } from "../../contract/worker-protocol.js";
+import { MAX_PREFETCH } from "../../contract/worker-protocol.js";
 import type { WorkerHello } from "../../gen/mesh/v1/worker_service.js";
 import { longLeaseMs, shortLeaseMs } from "../../platform/config/worker-schema.js";
 import { type Logger, logField } from "../../platform/telemetry/logger.js";
@@ -41,8 +41,7 @@ export function createAgent(
     leaseMs: shortLeaseMs(config.worker),
     table: machine.table,
     definitions: machine.definitions,
-    hasOrderedKey: (running, definition) =>
-      hasOrderedKey(running, definition, (queue) => machine.queues.isOrdered(queue)),
+    keepsSlot: ({ assignment }) => machine.queues.keepsSlot(assignment),
     startupIndex: storage.lastIndex(),
     executor: {
       slots: config.worker.concurrency,

@@ -6,10 +6,10 @@ import { isObject } from "../../rpc/calls/option-rules.js";
 import {
   type HandledTask,
   type HandlerContext,
-  NonRetryableError,
   RetryAfterError,
   TaskSnoozed,
 } from "../../worker/attempts/handler.js";
+import { UnusableResult } from "../../worker/attempts/outcome.js";
 import { validateDuration } from "../../worker/attempts/workflow/arguments.js";
 import { workflowOptionsOf } from "../../worker/attempts/workflow/declaration.js";
 
@@ -26,7 +26,7 @@ export interface BatchTask<Data = unknown>
   readonly data: Data;
 }
 
-/** `retryAfter` and `snooze` apply to every task, and do not split the batch. A batch has no steps or children. */
+/** `retryAfter` and `snooze` apply to every task. A batch has no steps or children. */
 export interface BatchContext extends Pick<HandlerContext, "retryAfter" | "snooze" | "limits"> {
   /** Aborted once the signals of all tasks are. */
   readonly signal: AbortSignal;
@@ -35,11 +35,13 @@ export interface BatchContext extends Pick<HandlerContext, "retryAfter" | "snooz
 /** What a handler without `return` returns. */
 type NoOutcomes = ReturnType<() => void>;
 type Outcomes<Returned> =
-  readonly (Returned | Error)[] | (undefined extends Returned ? NoOutcomes : never);
+  | readonly (Returned | Error)[]
+  | readonly PromiseSettledResult<Returned>[]
+  | (undefined extends Returned ? NoOutcomes : never);
 
 /**
- * Returns one outcome for each task, in order: its result, or an `Error` that fails only that task. Returning
- * nothing completes them all. If it throws, the batch is split without using an attempt.
+ * Returns one outcome for each task, in order: its result, or an `Error` that fails only that task. The result of
+ * `Promise.allSettled` is such a list. Returning nothing completes them all, and throwing fails an attempt of each.
  */
 export type BatchHandler<Data = unknown, Returned = unknown> = (
   tasks: readonly BatchTask<Data>[],
@@ -85,7 +87,7 @@ export interface BatchMember {
 export async function callBatch(
   handler: BatchHandler,
   members: readonly BatchMember[],
-): Promise<readonly unknown[]> {
+): Promise<readonly PromiseSettledResult<unknown>[]> {
   let signal: AbortSignal | undefined;
   let snoozed: TaskSnoozed | undefined;
   const context: BatchContext = {
@@ -93,13 +95,13 @@ export async function callBatch(
       return (signal ??= abortedWithAll(members.map((member) => member.context.signal)));
     },
     limits: {
-      block: async (name, forMs) => {
+      block: async (name, delay) => {
         const live = members.find((member) => !member.context.signal.aborted) ?? members[0];
-        await live?.context.limits.block(name, forMs);
+        await live?.context.limits.block(name, delay);
       },
     },
-    retryAfter: (ms, message) => {
-      throw new RetryAfterError(ms, message);
+    retryAfter: (delay, message) => {
+      throw new RetryAfterError(delay, message);
     },
     snooze: (ms) => {
       throw (snoozed = new TaskSnoozed(validateDuration("ctx.snooze: ms", ms)));
@@ -114,17 +116,31 @@ export async function callBatch(
     throw snoozed ?? error;
   }
   if (snoozed !== undefined) throw snoozed;
-  if (outcomes === undefined) return tasks.map(() => undefined);
-  if (Array.isArray(outcomes) && outcomes.length === tasks.length) return outcomes as unknown[];
-  const returned = Array.isArray(outcomes) ? `a list of ${outcomes.length}` : "no list";
-  throw new NonRetryableError(
+  const list = outcomes === undefined ? tasks.map(() => undefined) : outcomes;
+  if (Array.isArray(list) && list.length === tasks.length) return settledOutcomes(Array.from(list));
+  const returned = Array.isArray(list) ? `a list of ${list.length}` : "no list";
+  throw new UnusableResult(
     `the handler returned ${returned} for a batch of ${tasks.length}: return one outcome for each task, in order`,
   );
 }
 
-/** Whether an outcome fails its task. */
-export function isError(outcome: unknown): outcome is Error {
-  return outcome instanceof Error || Error.isError(outcome);
+function settledOutcomes(outcomes: readonly unknown[]): readonly PromiseSettledResult<unknown>[] {
+  return outcomes.every(isSettled) ? outcomes : outcomes.map(settledOf);
+}
+
+function isSettled(outcome: unknown): outcome is PromiseSettledResult<unknown> {
+  if (!isObject(outcome) || !("status" in outcome) || Object.keys(outcome).length !== 2)
+    return false;
+  return (
+    (outcome.status === "fulfilled" && "value" in outcome) ||
+    (outcome.status === "rejected" && "reason" in outcome)
+  );
+}
+
+function settledOf(outcome: unknown): PromiseSettledResult<unknown> {
+  return outcome instanceof Error || Error.isError(outcome)
+    ? { status: "rejected", reason: outcome }
+    : { status: "fulfilled", value: outcome };
 }
 
 /** A signal is costly, so it is created when the handler reads it. */

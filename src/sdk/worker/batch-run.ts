@@ -2,15 +2,15 @@
 // schemas, but its innermost handler only waits for the outcome of that call.
 import { AsyncLocalStorage } from "node:async_hooks";
 import { type TaskHandler, TaskSnoozed } from "../../worker/attempts/handler.js";
-import { type AttemptResult, failureOf } from "../../worker/attempts/outcome.js";
+import { type AttemptResult, UnusableResult } from "../../worker/attempts/outcome.js";
 import type { StopOrder } from "../../worker/attempts/stop-order.js";
-import { type BatchHandler, type BatchMember, callBatch, isError } from "./batch-handler.js";
+import { type BatchHandler, type BatchMember, callBatch } from "./batch-handler.js";
 
 type Called =
-  | { readonly kind: "returned"; readonly outcome: unknown }
-  | { readonly kind: "snoozed"; readonly ms: number }
-  /** `batchSize` is set if the error belongs to no single task. */
-  | { readonly kind: "thrown"; readonly error: unknown; readonly batchSize?: number | undefined };
+  | PromiseSettledResult<unknown>
+  | { readonly status: "snoozed"; readonly ms: number }
+  /** The call has thrown, and its error may quote the task of another tenant or application. */
+  | { readonly status: "failed-with-others"; readonly reason: unknown };
 
 interface Waiting extends BatchMember {
   readonly stopOrder: StopOrder;
@@ -36,25 +36,23 @@ export class BatchRun {
   ): Promise<AttemptResult> {
     this.#expected += 1;
     let uncounted = 1;
-    let batchSize: number | undefined;
     const arrive = (): void => {
       this.#expected -= uncounted;
       uncounted = 0;
       this.#callIfComplete();
     };
+    let status: Called["status"] | undefined;
     const result = await run(async (task, context) => {
       const called = await new Promise<Called>((resolve) => {
         this.#waiting.push({ task, context, stopOrder, resolve });
         arrive();
       });
-      if (called.kind === "snoozed") return context.snooze(called.ms);
-      batchSize = called.kind === "thrown" ? called.batchSize : undefined;
-      if (called.kind === "returned") return called.outcome;
-      // Error reporters skip the failures that will be retried.
-      if (batchSize !== undefined) Object.assign(context, { isLastAttempt: false });
-      throw called.error;
+      ({ status } = called);
+      if (called.status === "snoozed") return context.snooze(called.ms);
+      if (called.status === "fulfilled") return called.value;
+      throw called.reason;
     }).finally(arrive);
-    return result.kind === "failure" ? { ...result, batchSize } : result;
+    return status === "failed-with-others" ? withholdError(result) : result;
   }
 
   /** Call it once every attempt is included. */
@@ -68,7 +66,8 @@ export class BatchRun {
     const members: Waiting[] = [];
     for (const member of this.#waiting.splice(0)) {
       if (!member.stopOrder.isRequested) members.push(member);
-      else member.resolve({ kind: "thrown", error: member.stopOrder.signal.reason });
+      else
+        member.resolve({ status: "rejected", reason: member.stopOrder.signal.reason as unknown });
     }
     if (members.length > 0) void this.#inInitialContext(() => this.#call(members));
   }
@@ -76,22 +75,27 @@ export class BatchRun {
   async #call(members: readonly Waiting[]): Promise<void> {
     try {
       const outcomes = await callBatch(this.#handler, members);
-      members.forEach(({ resolve }, index) => {
-        const outcome = outcomes[index];
-        resolve(
-          isError(outcome) ? { kind: "thrown", error: outcome } : { kind: "returned", outcome },
-        );
-      });
+      for (const [index, outcome] of outcomes.entries()) members[index]?.resolve(outcome);
     } catch (error) {
-      const called = calledOf(error, members.length);
+      const called = calledOf(error, members);
       for (const { resolve } of members) resolve(called);
     }
   }
 }
 
-/** A provider that asks for a delay must not get more calls in return, so such a batch is not split. */
-function calledOf(error: unknown, size: number): Called {
-  if (error instanceof TaskSnoozed) return { kind: "snoozed", ms: error.snoozeMs };
-  const isSplit = size > 1 && failureOf(error).retryAfterMs === undefined;
-  return { kind: "thrown", error, batchSize: isSplit ? size : undefined };
+function calledOf(error: unknown, members: readonly BatchMember[]): Called {
+  if (error instanceof TaskSnoozed) return { status: "snoozed", ms: error.snoozeMs };
+  const owners = new Set(members.map(({ task }) => `${task.queue}\n${task.concurrencyKey}`));
+  const isPrivate = owners.size > 1 && !(error instanceof UnusableResult);
+  return { status: isPrivate ? "failed-with-others" : "rejected", reason: error };
+}
+
+/** Only the error's name is stored with the task. */
+function withholdError(result: AttemptResult): AttemptResult {
+  if (result.kind !== "failure" || result.failure.error === undefined) return result;
+  const { error } = result.failure;
+  const message =
+    "its batch failed, which also had tasks of other tenants or queues: see the worker's log";
+  const failure = { ...result.failure, error: { name: error.name, message, stack: "" } };
+  return { ...result, failure, withheldError: error };
 }

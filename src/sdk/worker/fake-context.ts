@@ -13,7 +13,7 @@ import {
 import type { LogLevel } from "../../worker/attempts/log-line.js";
 import { stringifyField } from "../../contract/input/json-text.js";
 import type { AsJson } from "../../contract/task-types/index.js";
-import { resultOf } from "../../worker/attempts/outcome.js";
+import { describeThrown, resultOf } from "../../worker/attempts/outcome.js";
 import type { Entry } from "../../contract/workflow/journal.js";
 import { CallKind, FactType } from "../../gen/mesh/v1/workflow.js";
 import { parseResult, validateBlock } from "../../worker/attempts/workflow/arguments.js";
@@ -21,9 +21,9 @@ import { durableCalls, guarded } from "../../worker/attempts/workflow/calls.js";
 import { type Declarable, DECLARE } from "../../worker/attempts/workflow/declaration.js";
 import { read, related } from "../../worker/attempts/workflow/requests.js";
 import { currentScope } from "../../worker/attempts/workflow/scope.js";
-import { chunkOf } from "../../worker/attempts/live-output.js";
+import { chunkOf, SplitCharacters } from "../../worker/attempts/split-characters.js";
 import { progressOf } from "../../worker/attempts/progress.js";
-import { type BatchHandler, callBatch, isError } from "./batch-handler.js";
+import { type BatchHandler, callBatch } from "./batch-handler.js";
 import type { Handler } from "./handlers.js";
 import { MemoryTask } from "./memory-task.js";
 import { StrictRuns } from "./strict-runs.js";
@@ -128,6 +128,7 @@ export function fakeContext({
       if (recorder.isNew(level)) recorder.lines.push({ level, message, fields });
     };
   const blocked: Record<string, number> = {};
+  const characters = new SplitCharacters();
   const { progressed, progressData, lines, submitted, steps, sleeps } = recorder;
   const context: FakeContext & Declarable = {
     ...{ attempt, maxAttempts, fence, progressed, progressData, lines, submitted, steps, sleeps },
@@ -147,20 +148,20 @@ export function fakeContext({
     },
     blocked,
     limits: {
-      block: (name, forMs) =>
+      block: (name, delay) =>
         guarded(() => {
-          blocked[name] = validateBlock(name, forMs).forMs;
+          blocked[name] = validateBlock(name, delay).forMs;
           return read(runs.current, () => Promise.resolve());
         }),
     },
     streamed: recorder.streamed,
     stream: (chunk) => {
       const json = chunkOf(chunk);
-      if (recorder.isNew("stream")) recorder.streamed.push(JSON.parse(json));
+      if (recorder.isNew("stream")) recorder.streamed.push(JSON.parse(characters.join(json)));
     },
     log: { debug: logAt("debug"), info: logAt("info"), warn: logAt("warn"), error: logAt("error") },
-    retryAfter: (ms, message) => {
-      throw new RetryAfterError(ms, message);
+    retryAfter: (delay, message) => {
+      throw new RetryAfterError(delay, message);
     },
     results: () => read(runs.current, () => Promise.resolve(results)),
     iterateResults: () => related(runs.current, "dependencies", results.length),
@@ -253,9 +254,10 @@ export async function runBatch<Data, Returned>(
     return { task: { ...FAKE_TASK, ...own, data: jsonRoundTrip(item) }, context };
   });
   const outcomes = await callBatch(handler as BatchHandler, members);
-  return Array.from(outcomes, (one) =>
-    isError(one) ? one : (storedResultOf(one) as AsJson<Returned>),
-  );
+  return outcomes.map((one) => {
+    if (one.status === "fulfilled") return storedResultOf(one.value) as AsJson<Returned>;
+    return one.reason instanceof Error ? one.reason : new Error(describeThrown(one.reason));
+  });
 }
 
 /** The result as a client would read it, or the error for one that the mesh would reject. */

@@ -142,7 +142,7 @@ export class StrictRuns {
       store: task,
       taskId: task.id,
       isResumed: true,
-      hasOrderedKey: false,
+      keepsSlot: false,
       childId: (type, identity) => {
         const key = JSON.stringify([type, identity]);
         const id = this.#childIds.get(key) ?? `child-${this.#childIds.size + 1}`;

@@ -143,7 +143,7 @@ function declaredDefaults(tasks: TaskTypes, handlers: object): TypeDefaults[] {
   return Object.entries(tasks).flatMap(([type, { defaults }]) => {
     if (!Object.hasOwn(handlers, type)) return [];
     try {
-      return defaultsOf(submissionOf(type, "", { ...defaults }));
+      return defaultsOf(submissionOf(type, "", { ...defaults }, tasks));
     } catch (error) {
       throw error instanceof RefusedError
         ? new TypeError(`tasks.${type}: ${error.message}`)

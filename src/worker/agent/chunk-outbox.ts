@@ -1,6 +1,7 @@
 // Sends the live output of all attempts, one call at a time. Its failures never fail a task.
 import { setTimeout as sleep } from "node:timers/promises";
 import { STREAM_LIMITS } from "../../contract/input/stream-limits.js";
+import { GAP_CHUNK } from "../../contract/stream-chunk.js";
 import type { AttemptChunks } from "../../gen/mesh/v1/stream_service.js";
 import { Waiters } from "../attempts/executor/waiters.js";
 
@@ -107,8 +108,14 @@ export class ChunkOutbox {
     let count = STREAM_LIMITS.chunksPerCall;
     const keptBytes = this.#unsentBytes - STREAM_LIMITS.bytesPerCall;
     for (const [taskId, unsent] of this.#unsent) {
+      while (unsent.chunks[0] === GAP_CHUNK) this.#shift(unsent, 1, 0);
       const { fence, sequence } = unsent;
-      const chunks = this.#shift(unsent, count, this.#unsentBytes - keptBytes);
+      const gapAt = unsent.chunks.indexOf(GAP_CHUNK);
+      const chunks = this.#shift(
+        unsent,
+        gapAt < 0 ? count : Math.min(count, gapAt),
+        this.#unsentBytes - keptBytes,
+      );
       attempts.push({ taskId, fence, sequence, chunks });
       this.#inFlight.add(taskId);
       this.#unsent.delete(taskId);

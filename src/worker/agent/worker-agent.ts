@@ -389,7 +389,7 @@ export class WorkerAgent {
       after: definition.after,
       startByMs,
       batch: assignment.batch,
-      hasOrderedKey: this.#options.hasOrderedKey?.(running, definition),
+      keepsSlot: this.#options.keepsSlot?.(running),
     });
     this.#options.onAccepted?.(running);
     this.executor.run(taskAssignment);
@@ -417,7 +417,7 @@ export class WorkerAgent {
       .possiblyRunning()
       .filter(
         (assignment) =>
-          (assignment.concurrencyKey !== undefined || assignment.hasOrderedKey === true) &&
+          (assignment.concurrencyKey !== undefined || assignment.keepsSlot === true) &&
           this.#permit.isRecalled(assignment),
       )
       .map(({ taskId }) => taskId);
@@ -489,8 +489,8 @@ export interface WorkerAgentOptions extends DefinitionSources, Pick<TimedLeaseOp
     get(taskId: string): RunningTask | undefined;
     ofNode(nodeId: string): Iterable<RunningTask>;
   };
-  /** Whether a task has an ordered concurrency key. Default: no task has one. */
-  readonly hasOrderedKey?: (running: RunningTask, definition: TaskDefinition) => boolean;
+  /** Whether the timeout of a task is reported only once its handler has returned. Default: never. */
+  readonly keepsSlot?: (running: RunningTask) => boolean;
   /** The last log index on disk when this process started. Assignments up to it ran in an earlier process. */
   readonly startupIndex: number;
   /** Where and how the handlers run. */

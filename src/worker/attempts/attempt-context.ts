@@ -3,7 +3,8 @@ import { HandlerRun, type RunAttempt } from "./handler-run.js";
 import { type HandlerContext, RetryAfterError } from "./handler.js";
 import { LogRateLimiter, LINES_PER_SECOND, type LogLevel, logLine } from "./log-line.js";
 import { builtins } from "./builtins.js";
-import { chunkOf, LiveOutput } from "./live-output.js";
+import { LiveOutput } from "./live-output.js";
+import { chunkOf } from "./split-characters.js";
 import { type Progress, progressOf } from "./progress.js";
 import { validateBlock } from "./workflow/arguments.js";
 import { durableCalls, guarded } from "./workflow/calls.js";
@@ -98,10 +99,10 @@ export class AttemptContext {
       },
       progress: (value) => this.#reportProgress(value),
       stream: (chunk) => this.#stream(chunk),
-      retryAfter: (ms, message) => {
-        throw new RetryAfterError(ms, message);
+      retryAfter: (delay, message) => {
+        throw new RetryAfterError(delay, message);
       },
-      limits: { block: (name, forMs) => guarded(() => this.#block(name, forMs)) },
+      limits: { block: (name, delay) => guarded(() => this.#block(name, delay)) },
       results: () => read(run.workflow, () => run.mesh.results()),
       iterateResults: () => related(run.workflow, "dependencies", options.assignment.after.length),
       [DECLARE]: (defaults) => run.declare(defaults),
@@ -140,8 +141,8 @@ export class AttemptContext {
     this.#options.listener.line(logLine(this.#options.nowMs(), "warn", text, undefined));
   }
 
-  #block(name: string, forMs: number): Promise<void> {
-    const request = validateBlock(name, forMs);
+  #block(name: string, delay: unknown): Promise<void> {
+    const request = validateBlock(name, delay);
     const send = (): Promise<void> => this.run.mesh.block(request);
     // The handler of a batch runs outside the workflows of its tasks.
     if (this.#options.assignment.batch !== undefined) return send();

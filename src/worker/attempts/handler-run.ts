@@ -67,7 +67,7 @@ export class HandlerRun implements WriterScope {
       taskId,
       defaults: { maxAttempts, backoff: backoff && { ...backoff, type } },
       isResumed: assignment.resumed === true,
-      hasOrderedKey: assignment.hasOrderedKey === true,
+      keepsSlot: assignment.keepsSlot === true,
       childId: (childType, identity) => childIdOf(taskId, childType, identity),
       shouldYield: () => stopOrder.isDraining,
       aroundStep: (name, call) => this.#runStep(name, call),

@@ -1,4 +1,5 @@
 // The handler API: the function that a user writes, and its task, context and errors.
+import { type Delay, delayMsOf } from "../../contract/input/retry-after.js";
 import type { HandlerFields } from "../../contract/resources/submission.js";
 import type { ErrorJson } from "../../contract/resources/task.js";
 import { shareErrorIdentity } from "../../contract/error-identity.js";
@@ -65,20 +66,21 @@ export interface HandlerContext {
   readonly stream: (chunk: unknown) => void;
   readonly log: TaskLog;
   /**
-   * Fails the attempt and retries after `ms` milliseconds, overriding the backoff. Unlike `snooze`,
-   * it counts as a failed attempt.
+   * Fails the attempt and retries after `delay`, overriding the backoff. Unlike `snooze`, it counts as a failed attempt.
+   * The delay is in milliseconds, or is a Retry-After header as the response has it.
    *
    * @throws RetryAfterError always
    */
-  readonly retryAfter: (ms: number, message?: string) => never;
+  readonly retryAfter: (delay: Delay, message?: string) => never;
   readonly limits: {
     /**
-     * Holds back every task that uses the named limit for `forMs`, up to a day. A block that lasts longer stays.
+     * Holds back every task that uses the named limit for `delay`, which is as in `retryAfter`, up to a day.
+     * A block that lasts longer stays.
      * This task continues, so snooze or fail it afterwards.
      *
      * @throws MeshRequestError if there is no such limit, or the worker's token does not cover it
      */
-    readonly block: (name: string, forMs: number) => Promise<void>;
+    readonly block: (name: string, delay: Delay) => Promise<void>;
   };
   /**
    * Submits a child task in the same trace and resolves once it is stored durably. Retries do not
@@ -296,12 +298,13 @@ export class NonRetryableError extends Error {
 export class RetryAfterError extends Error {
   override readonly name = "RetryAfterError";
 
-  constructor(
-    readonly retryAfterMs: number,
-    message = `retry requested in ${retryAfterMs} ms`,
-    options?: ErrorOptions,
-  ) {
-    super(message, options);
+  readonly retryAfterMs: number;
+
+  /** @param delay milliseconds, or a Retry-After header */
+  constructor(delay: Delay, message?: string, options?: ErrorOptions) {
+    const ms = delayMsOf(delay);
+    super(message ?? `retry requested in ${ms} ms`, options);
+    this.retryAfterMs = ms;
   }
 }
 

@@ -1,10 +1,8 @@
 // Numbers the chunks of `ctx.stream`, drops those that only repeat an earlier run, and marks those that replace others.
-import { jsonFaultOf } from "../../contract/input/json-text.js";
-import { STREAM_LIMITS } from "../../contract/input/stream-limits.js";
-import { encodeChunk } from "../../contract/stream-chunk.js";
+import { encodeChunk, GAP_CHUNK, SHARED_STEP } from "../../contract/stream-chunk.js";
 import type { PlacedAttempt } from "./executor/handler-place.js";
 import type { HandlerRun } from "./handler-run.js";
-import { jsonText } from "./outcome.js";
+import { SplitCharacters } from "./split-characters.js";
 import type { Scope } from "./workflow/scope.js";
 import type { StepTry } from "./workflow/step-try.js";
 
@@ -17,6 +15,8 @@ interface Chunk {
   readonly isEarly: boolean;
 }
 
+const GAP: Chunk = { json: GAP_CHUNK, step: "", stepTry: undefined, isEarly: false };
+
 export class LiveOutput {
   /** Set while chunks are held back. The attempt must not be reported before it resolves. */
   holding: Promise<void> | undefined;
@@ -25,6 +25,7 @@ export class LiveOutput {
   readonly #held: Chunk[] = [];
   /** The try that last wrote under each name. */
   readonly #writers = new Map<string, StepTry | undefined>();
+  readonly #characters = new SplitCharacters();
   #hasJournal: boolean | undefined;
   #count = 0;
 
@@ -35,12 +36,28 @@ export class LiveOutput {
 
   write(json: string): void {
     const workflow = this.#run.usedWorkflow;
+    if (workflow?.isReplaying === true) return;
     const scope = workflow?.scope;
-    // A try that has timed out must not write into the output of the next.
-    if (workflow?.isReplaying === true || scope?.step?.isLive === false) return;
+    if (workflow !== undefined) workflow.tries.onMixedRetry ??= () => this.#add(GAP);
+    const owner = workflow?.tries.ownerOf(scope?.step) ?? { kind: "known", stepTry: undefined };
+    if (owner.kind === "dropped") {
+      if (owner.isMissed) this.#add(GAP);
+      return;
+    }
     const isEarly = this.#attempt.assignment.resumed === true && !workflow?.ledger.response;
     if (isEarly && this.#hasJournal === undefined) this.holding ??= this.#readJournal();
-    const chunk = { json, step: stepOf(scope), stepTry: scope?.step, isEarly };
+    if (owner.kind === "shared")
+      this.#add({ json, step: SHARED_STEP, stepTry: undefined, isEarly });
+    else
+      this.#add({
+        json,
+        step: owner.stepTry?.step.name ?? placeOf(scope),
+        stepTry: owner.stepTry,
+        isEarly,
+      });
+  }
+
+  #add(chunk: Chunk): void {
     if (this.holding === undefined) this.#send(chunk);
     else this.#held.push(chunk);
   }
@@ -55,27 +72,22 @@ export class LiveOutput {
     for (const chunk of this.#held.splice(0)) this.#send(chunk);
   }
 
-  #send({ json, step, stepTry, isEarly }: Chunk): void {
-    if (isEarly && this.#hasJournal === true) return;
-    const restarted = this.#writers.has(step)
-      ? this.#writers.get(step) !== stepTry
-      : this.#attempt.assignment.resumed === true;
-    this.#writers.set(step, stepTry);
-    this.#attempt.listener.chunk(this.#count, encodeChunk({ json, step, restarted }));
+  #send(chunk: Chunk): void {
+    if (chunk.isEarly && this.#hasJournal === true) return;
+    this.#attempt.listener.chunk(this.#count, chunk === GAP ? GAP_CHUNK : this.#encode(chunk));
     this.#count += 1;
+  }
+
+  #encode({ json, step, stepTry }: Chunk): string {
+    const isResumed = this.#attempt.assignment.resumed === true && step !== SHARED_STEP;
+    const restarted = this.#writers.has(step) ? this.#writers.get(step) !== stepTry : isResumed;
+    this.#writers.set(step, stepTry);
+    return encodeChunk({ json: this.#characters.join(json, step), step, restarted });
   }
 }
 
-/** Names the code that runs again as a whole: a step, or what follows a call. */
-function stepOf(scope: Scope | undefined): string {
-  if (scope?.step !== undefined) return scope.step.step.name;
+/** Names the code outside steps that runs again as a whole: what follows a call. */
+function placeOf(scope: Scope | undefined): string {
+  if (scope?.step !== undefined) return placeOf(scope.parent);
   return scope?.latest === undefined ? (scope?.prefix ?? "") : `after:${scope.latest.name}`;
-}
-
-/** @throws TypeError for a chunk that the mesh would reject */
-export function chunkOf(value: unknown): string {
-  const json = jsonText("ctx.stream: chunk", value, STREAM_LIMITS.chunkBytes);
-  const fault = jsonFaultOf(json);
-  if (fault === undefined) return json;
-  throw new TypeError(`ctx.stream: ${["chunk", ...fault.path].join(".")} ${fault.problem}`);
 }

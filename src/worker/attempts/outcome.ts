@@ -40,8 +40,8 @@ export type AttemptResult =
       readonly failure: TaskFailure;
       /** The first steps whose errors have made a workflow fail. */
       readonly failedSteps?: readonly string[];
-      /** Set if a call with this many tasks has failed as a whole, which uses no attempt. */
-      readonly batchSize?: number | undefined;
+      /** The error for the worker's log, if the task must not store it. */
+      readonly withheldError?: TaskError;
     }
   | { readonly kind: "suspended"; readonly suspension: Suspension }
   /**
@@ -49,6 +49,11 @@ export type AttemptResult =
    * the handler may have crashed its host.
    */
   | { readonly kind: "handed-back"; readonly reason: string; readonly lost: boolean };
+
+/** The handler has returned, so another attempt would repeat its effects. */
+export class UnusableResult extends Error {
+  override readonly name = "UnusableResult";
+}
 
 type ReturnedResult = Extract<AttemptResult, { readonly kind: "result" | "failure" }>;
 
@@ -93,7 +98,11 @@ export function resultOfJson(json: string): ReturnedResult {
  */
 export function failureOf(thrown: unknown): TaskFailure & { readonly error: TaskError } {
   const error = detailedErrorOf(thrown);
-  const baseFailure = { error, retryable: error.name !== "NonRetryableError", timedOut: false };
+  const baseFailure = {
+    error,
+    retryable: error.name !== "NonRetryableError" && error.name !== "UnusableResult",
+    timedOut: false,
+  };
   const retryAfterMs = retryAfterOf(thrown);
   return retryAfterMs === undefined ? baseFailure : { ...baseFailure, retryAfterMs };
 }
@@ -356,9 +365,7 @@ function elementCountOf(view: ArrayBufferView): number {
 
 /** The line for the worker's log. */
 export function describeFailure(result: Extract<AttemptResult, { kind: "failure" }>): string {
-  const { name = "", message = "" } = result.failure.error ?? {};
-  if (result.batchSize !== undefined)
-    return `a batch of ${result.batchSize} tasks failed, and is split: ${name}: ${message}`;
+  const { name = "", message = "" } = result.withheldError ?? result.failure.error ?? {};
   const steps = result.failedSteps?.map((step) => JSON.stringify(step)).join(", ");
   return `an attempt failed: ${name}: ${message}${steps === undefined ? "" : ` (in step ${steps})`}`;
 }

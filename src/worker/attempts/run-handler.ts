@@ -88,7 +88,7 @@ export async function runHandler(options: RunHandlerOptions): Promise<AttemptRes
     context.close();
     if (context.output?.holding !== undefined) await context.output.holding;
     // The task stays running until this returns, which holds its key under any leader.
-    const stragglers = assignment.hasOrderedKey === true && run.usedWorkflow?.stragglers;
+    const stragglers = assignment.keepsSlot === true && run.usedWorkflow?.stragglers;
     if (stragglers && stragglers.size > 0) await stragglers.wait();
   }
 }

@@ -36,11 +36,16 @@ describe.skipIf(chromiumPath === undefined)("live output in a browser (needs chr
     expect(await window.accessibilityViolations()).toEqual([]);
 
     const [code] = codeBlocks("guide/streams.md", "js");
+    let requests = 0;
+    // The guide's reader gets an error page first, as from a proxy whose gateway is restarting.
+    await page.route(`**/tasks/${id}/stream`, (route) =>
+      (requests += 1) === 1 ? route.fulfill({ status: 502 }) : route.fallback(),
+    );
     await page.evaluate(`{
       const id = "${id}";
       const output = (window.output = document.createElement("p"));
       ${code}
-      window.unclosed = new EventSource("/tasks/${id}/stream");
+      window.unclosed = new EventSource("/tasks/${id}/stream?descendants=true");
     }`);
     second.write(" sleeps");
     second.complete();

@@ -83,7 +83,8 @@ export const CASES: Cases = {
     const options = { uniqueKey: sdk.type, delayMs: HOUR_MS };
     const first = await sdk.submit([], options);
     const elsewhere = { ...options, queue: "elsewhere" };
-    expect(await sdk.call("differs", [["value", 1]], elsewhere)).toEqual(["queue", "data"]);
+    expect(await sdk.call("differs", [["value", 1]], options)).toEqual(["data"]);
+    await expect(sdk.submit([], elsewhere)).rejects.toMatchObject({ code: "key_reused" });
     const second = await sdk.submit([], { ...elsewhere, keyScope: "queue" });
     expect(second).not.toBe(first);
     expect(await sdk.call("find", { uniqueKey: sdk.type })).toMatchObject({

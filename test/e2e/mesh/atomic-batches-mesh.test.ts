@@ -12,6 +12,8 @@ import { startMesh, type TestMesh } from "../../support/start-mesh.js";
 import { waitFor } from "../../support/wait-for.js";
 
 const LATER = { delayMs: 3_600_000 };
+/** Each batch has a queue of its own. */
+const SHARED_LATER = { ...LATER, keyScope: "mesh" };
 
 let mesh: TestMesh;
 let queueCount = 0;
@@ -107,7 +109,7 @@ test.for([
 
 describe.for(["idempotencyKey", "uniqueKey"])("an item with %s", (field) => {
   test("returns the existing task, and its dependents wait for that", async () => {
-    const key = { [field]: ulid(), ...LATER };
+    const key = { [field]: ulid(), ...SHARED_LATER };
     const { id } = await mesh.http.submit({ type: "process", ...key });
 
     const [first, dependent] = await accepted(newQueue(), [key, { after: [0] }]);
@@ -120,7 +122,7 @@ describe.for(["idempotencyKey", "uniqueKey"])("an item with %s", (field) => {
   });
 
   test("resolves to an earlier item with the same key", async () => {
-    const key = { [field]: ulid(), ...LATER };
+    const key = { [field]: ulid(), ...SHARED_LATER };
 
     const [first, second, dependent] = await accepted(newQueue(), [key, key, { after: [0, 1] }]);
 
@@ -130,7 +132,7 @@ describe.for(["idempotencyKey", "uniqueKey"])("an item with %s", (field) => {
 
   test("has dependents that wait for the winner of a race for the key", async () => {
     for (let round = 0; round < 10; round += 1) {
-      const [queue, key] = [newQueue(), { [field]: ulid(), ...LATER }];
+      const [queue, key] = [newQueue(), { [field]: ulid(), ...SHARED_LATER }];
       const batches = Array.from({ length: 4 }, () => accepted(queue, [key, { after: [0] }]));
       const [{ id }, ...results] = await Promise.all([
         mesh.http.submit({ type: "process", ...key }),
@@ -150,7 +152,7 @@ describe.for(["idempotencyKey", "uniqueKey"])("an item with %s", (field) => {
 
 test("a dependent waits for the holder of a unique key that a concurrent retry reacquires", async () => {
   for (let round = 0; round < 10; round += 1) {
-    const key = { uniqueKey: ulid(), requires: ["nobody"] };
+    const key = { uniqueKey: ulid(), keyScope: "mesh", requires: ["nobody"] };
     const { id } = await mesh.http.submit({ type: "process", ...key });
     await mesh.http.expectOk("DELETE", `/tasks/${id}`);
 
@@ -167,7 +169,7 @@ test("a dependent waits for the holder of a unique key that a concurrent retry r
 });
 
 test("a key of a failed or removed task rejects the batch instead of cancelling a part", async () => {
-  const key = { idempotencyKey: ulid(), ...LATER };
+  const key = { idempotencyKey: ulid(), ...SHARED_LATER };
   const { id } = await mesh.http.submit({ type: "process", ...key });
   await mesh.http.expectOk("DELETE", `/tasks/${id}`);
 

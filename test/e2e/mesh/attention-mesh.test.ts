@@ -104,8 +104,8 @@ test("a killed worker and its tasks are reported, but busy workers and paused qu
       { accept: "application/json" },
     );
     return (
-      body.frame.health.reasons.some(
-        ({ message }) => message === "5 pending tasks have no worker",
+      body.frame.health.reasons.some(({ message }) =>
+        message.startsWith("queue mail has no worker"),
       ) && body.happenings.some(({ text }) => /^Worker mail~.* crashed/.test(text))
     );
   });

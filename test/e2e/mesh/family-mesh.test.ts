@@ -31,7 +31,11 @@ const albumEvents: unknown[] = [];
 
 /** Submits a child with a unique key, and is replayed after its wait. */
 const share: Handler = async ({ data }, ctx) => {
-  await ctx.submit("photo", "again", { uniqueKey: data as string, queue: "mail" });
+  await ctx.submit("photo", "again", {
+    uniqueKey: data as string,
+    queue: "mail",
+    keyScope: "mesh",
+  });
   const { total, cancelled } = await ctx.waitForChildren();
   await ctx.sleep("replay", 1);
   return { total, cancelled };
@@ -353,7 +357,13 @@ test.each([
   "%s waits for the task that owns its child's unique key in the queue %s",
   async (type, queue) => {
     const uniqueKey = `held in ${queue}`;
-    const keyOwner = await mesh.http.submit({ ...DELAYED_TASK, type: "photo", queue, uniqueKey });
+    const keyOwner = await mesh.http.submit({
+      ...DELAYED_TASK,
+      type: "photo",
+      queue,
+      uniqueKey,
+      keyScope: "mesh",
+    });
     const { id } = await mesh.http.submit({ type, queue: "mail", data: uniqueKey });
     const parent = await waitFor("the parent waits or has finished", async () => {
       const task = await readTask(id);
@@ -369,7 +379,12 @@ test.each([
 );
 
 test("a wait fails if the token may not see the task that owns a child's unique key", async () => {
-  const keyOwner = await mesh.http.submit({ ...DELAYED_TASK, type: "photo", uniqueKey: "hidden" });
+  const keyOwner = await mesh.http.submit({
+    ...DELAYED_TASK,
+    type: "photo",
+    uniqueKey: "hidden",
+    keyScope: "mesh",
+  });
   const { id } = await mailHttp.submit({ type: "shareScoped", queue: "mail", data: "hidden" });
 
   const parent = await mailHttp.waitUntilFinished(id);

@@ -112,7 +112,7 @@ test("keys are listed in pages, and by queue", async () => {
   });
 });
 
-test("a named limit is shared by queues, explains itself, and stops mattering once it is deleted", async () => {
+test("a named limit is shared by queues, explains itself, and stops mattering once it is lifted", async () => {
   const { running } = await holdingWorker("shared");
   await client.limits.set("db", {
     concurrency: 3,
@@ -129,8 +129,11 @@ test("a named limit is shared by queues, explains itself, and stops mattering on
   expect((await client.limits.block("db", 60_000)).blockedUntil).toBeInstanceOf(Date);
   expect(await reasonsOf(waiting.id)).toContain("limit_blocked");
 
-  await client.limits.delete("db");
+  await client.limits.block("db", 0);
+  await client.limits.set("db", { concurrency: null, rate: null });
   await expect.poll(() => running.length, POLL).toBe(10);
+  await client.cancelMany({ type: "shared" });
+  await client.limits.delete("db");
   await expect(client.limits.get("db")).rejects.toMatchObject({ code: "not_found" });
 });
 

@@ -155,8 +155,8 @@ describe("a token scoped to the mail queue", () => {
     for (const [field, value, code] of [
       ["queue", "reports", "403 forbidden"],
       ["after", [foreignTask.id], "422 invalid_field"],
-      ["idempotencyKey", keys.idempotencyKey, "410 gone"],
-      ["uniqueKey", keys.uniqueKey, "410 gone"],
+      ["idempotencyKey", keys.idempotencyKey, "422 key_reused"],
+      ["uniqueKey", keys.uniqueKey, "422 key_reused"],
     ] as const) {
       const response = await submit<ProblemView>({ [field]: value });
       expect([codeOf(response), response.body.field]).toEqual([code, `items.1.${field}`]);
@@ -171,9 +171,9 @@ describe("a token scoped to the mail queue", () => {
     await mailHttp.expectOk("DELETE", `/tasks/${ids[0]}`);
   });
 
-  test("gets the same response for another queue's key as for a deleted task", async () => {
+  test("gets the same response for another queue's shared key as for a deleted task", async () => {
     for (const field of ["idempotencyKey", "uniqueKey"]) {
-      const key = { ...DELAYED_TASK, [field]: `of reports by ${field}` };
+      const key = { ...DELAYED_TASK, [field]: `of reports by ${field}`, keyScope: "mesh" };
       const { id } = await mesh.http.submit({ ...key, queue: "reports", data: "secret" });
       const single = await mailHttp.call("POST", "/tasks", { ...key, queue: "mail" });
       const batch = await mailHttp.call("POST", "/tasks/batch", [{ ...key, queue: "mail" }]);

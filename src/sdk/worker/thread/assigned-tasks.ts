@@ -15,7 +15,7 @@ import { withHandlerFields } from "../../../contract/resources/submission.js";
 interface AssignedTask {
   readonly running: RunningTask;
   readonly definition: TaskDefinition;
-  readonly hasOrderedKey: boolean;
+  readonly keepsSlot: boolean;
 }
 
 const EMPTY_ASSIGNMENT = Assignment.decode(new Uint8Array());
@@ -58,8 +58,8 @@ export class AssignedTasks {
     return this.#tasks.get(taskId)?.definition;
   }
 
-  hasOrderedKey(taskId: string): boolean {
-    return this.#tasks.get(taskId)?.hasOrderedKey === true;
+  keepsSlot(taskId: string): boolean {
+    return this.#tasks.get(taskId)?.keepsSlot === true;
   }
 
   /** The held attempts, as reported to the next node. */
@@ -98,7 +98,7 @@ export class AssignedTasks {
         createdAtMs: task.createdAtMs ?? nowMs,
       });
       this.#seenIndex = Math.max(this.#seenIndex, fence);
-      this.#tasks.set(taskId, { running, definition, hasOrderedKey: task.ordered === true });
+      this.#tasks.set(taskId, { running, definition, keepsSlot: task.ordered === true });
       return { kind: "assigned", running };
     });
   }

@@ -119,8 +119,6 @@ export class MeshWorker {
   #unconfirmedSequence: number | undefined;
   readonly #onConfirmed = new Waiters();
   #stuckLoggedAtMs = Number.NEGATIVE_INFINITY;
-  /** The failure of a whole batch is reported for each of its tasks, but logged once. */
-  #loggedBatchId: number | undefined;
 
   constructor(options: MeshWorkerOptions) {
     this.#options = options;
@@ -413,7 +411,7 @@ export class MeshWorker {
       leaseMs,
       table: this.#tasks,
       definitions: { get: (taskId) => this.#tasks.definitionOf(taskId) },
-      hasOrderedKey: ({ assignment }) => this.#tasks.hasOrderedKey(assignment.taskId),
+      keepsSlot: ({ assignment }) => this.#tasks.keepsSlot(assignment.taskId),
       startupIndex: 0,
       executor: {
         slots: this.#capacity.slots,
@@ -483,18 +481,14 @@ export class MeshWorker {
     return this.#client;
   }
 
-  #logFailure({ taskId, type, attempt, batch }: TaskAssignment, result: FailedResult): void {
+  #logFailure({ taskId, type, attempt }: TaskAssignment, result: FailedResult): void {
     const fields = { taskId, taskType: type, attempt };
     if (result.kind === "handed-back") {
       const level = result.reason === BLOCKED_LOOP_REASON ? "debug" : "warn";
       this.#log(level, `an attempt was handed back: ${result.reason}`, fields);
       return;
     }
-    if (result.batchSize !== undefined) {
-      if (batch?.id === this.#loggedBatchId) return;
-      this.#loggedBatchId = batch?.id;
-    }
-    const { stack = "" } = result.failure.error ?? {};
+    const { stack = "" } = result.withheldError ?? result.failure.error ?? {};
     this.#log("warn", describeFailure(result), { ...fields, stack });
   }
 

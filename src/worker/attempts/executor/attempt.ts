@@ -36,8 +36,8 @@ export interface TaskAssignment extends HandlerFields, HasStartDeadline {
   readonly tracestate?: string | undefined;
   /** IDs of the task's dependencies. */
   readonly after: readonly string[];
-  /** If true, a timeout is reported only after the handler returns, so that the key stays blocked. */
-  readonly hasOrderedKey?: boolean | undefined;
+  /** If true, a timeout is reported only after the handler returns, so that its key and limits stay blocked. */
+  readonly keepsSlot?: boolean | undefined;
   /** A place gets the tasks of a batch consecutively, and `size` is then their number. */
   readonly batch?: TaskBatch | undefined;
 }
@@ -236,11 +236,9 @@ export class Attempt implements AttemptListener {
   }
 
   #handleTimeout(): void {
-    const { timeoutMs, batch } = this.assignment;
-    const failure = timeoutFailure(timeoutMs);
-    const batchSize = batch?.size === 1 ? undefined : batch?.size;
+    const failure = timeoutFailure(this.assignment.timeoutMs);
     if (this.#hasWaitedForMemory) this.#handBackForMemory();
-    else this.#interrupt({ kind: "failure", failure, batchSize }, "timed-out");
+    else this.#interrupt({ kind: "failure", failure }, "timed-out");
   }
 
   #handBackForMemory(): MeshResponse {
@@ -249,7 +247,7 @@ export class Attempt implements AttemptListener {
   }
 
   #interrupt(result: AttemptResult, reason: AbortReason): void {
-    if (this.assignment.hasOrderedKey !== true) this.#settle(result);
+    if (this.assignment.keepsSlot !== true) this.#settle(result);
     else if (this.#markDone()) {
       // The task stays running in the log, which holds its key under any leader.
       this.#heldResult = result;

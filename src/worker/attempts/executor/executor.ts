@@ -363,7 +363,6 @@ function outcomeOf(result: AttemptResult): TaskReport["outcome"] {
     case "result":
       return { $case: "result", value: result.json };
     case "failure":
-      if (result.batchSize !== undefined) return { $case: "batchFailed", value: result.batchSize };
       return { $case: "failure", value: result.failure };
     case "suspended":
       return { $case: "suspended", value: result.suspension };

@@ -31,7 +31,7 @@ export interface RunHost {
   readonly defaults: StepDefaults;
   /** Whether the task may have a journal. */
   readonly isResumed: boolean;
-  readonly hasOrderedKey: boolean;
+  readonly keepsSlot: boolean;
   /** @param identity distinguishes the child from the task's other children of its type */
   childId(type: string, identity: string): string;
   /** Whether to hand the task back instead of starting a step. */

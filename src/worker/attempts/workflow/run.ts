@@ -18,6 +18,7 @@ import { KnownChildren } from "./known-children.js";
 import { Ledger } from "./ledger.js";
 import type { Effect, Operation, Outcome, Thrown } from "./operation.js";
 import { Rollback } from "./rollback.js";
+import { RunningTries } from "./running-tries.js";
 import { currentScope, Scope } from "./scope.js";
 import { type StepTry, Stragglers } from "./step-try.js";
 import { sourcesOf } from "./stored-errors.js";
@@ -42,6 +43,7 @@ export class Run {
   readonly waits = new Waits(this);
   readonly children = new KnownChildren(this);
   readonly stragglers = new Stragglers();
+  readonly tries = new RunningTries();
   readonly top = new Scope(this, undefined, "");
   readonly ledger: Ledger;
   /** The IDs of the calls that it has made. */

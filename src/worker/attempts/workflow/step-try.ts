@@ -35,6 +35,10 @@ export class StepTry {
   isOver = false;
   /** Its outcome is ignored, even if the function has caught the error that told it so. */
   isDiscarded = false;
+  /** It has timed out, or its handler has left it behind. */
+  wasGivenUp = false;
+  /** Its function has yet to reach its first `await`. */
+  isStarting = true;
   readonly #timeoutMs: number | undefined;
   /** Its nested tries and submissions. */
   readonly #work: Promise<unknown>[] = [];
@@ -73,8 +77,9 @@ export class StepTry {
           this.#giveUp?.(new StepTimeoutError(message));
         });
       const returned = this.scope.enter(() => this.#run(fn));
+      this.isStarting = false;
       this.#giveUp = (error) => {
-        this.isOver = true;
+        this.isOver = this.wasGivenUp = true;
         this.step.run.stragglers.add(this.step.id, returned);
         reject(error);
         this.abort(error);

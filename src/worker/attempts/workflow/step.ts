@@ -8,6 +8,7 @@ import { serializeResult, type StepPolicy } from "./arguments.js";
 import { recordSeen } from "./effect-checks.js";
 import { idempotencyKeyOf, shorten } from "./names.js";
 import { Effect, type Outcome } from "./operation.js";
+import type { TryEnding } from "./running-tries.js";
 import type { Scope } from "./scope.js";
 import { type StepFunction, StepTry } from "./step-try.js";
 import { serializeError, sourcesOf } from "./stored-errors.js";
@@ -52,7 +53,7 @@ abstract class Retried extends Effect {
       if (this.#delayMs > MAX_PAUSE_MS && scope.step === undefined) break;
       if (this.#delayMs > 0 && this.mayRetry)
         await run.host.pause(this.#delayMs, (scope.step ?? run.host.store).signal);
-      if (run.host.hasOrderedKey && run.stragglers.size > 0) await run.stragglers.wait([this.id]);
+      if (run.host.keepsSlot && run.stragglers.size > 0) await run.stragglers.wait([this.id]);
       if (!isFirst && scope.step === undefined && run.host.shouldYield()) run.snooze(0);
       if ((!isFirst || this.#delayMs > 0) && !this.mayRetry) return;
       const trying = this.#tryOnce();
@@ -111,16 +112,22 @@ abstract class Retried extends Effect {
     const startedAtMs = monotonicMs();
     const durationMs = (): number => Math.round(monotonicMs() - startedAtMs);
     this.#try = stepTry;
+    run.tries.add(stepTry);
+    let ending: TryEnding = "failed";
     try {
       const running = run.host.aroundStep(this.displayName, () => stepTry.call(this.#fn));
       if (this.wasAbandoned) this.abandon();
       const value = await running;
+      ending = "completed";
       if (!stepTry.isDiscarded) this.#succeed(value, durationMs());
       return false;
     } catch (error) {
       const wasAborted = signal.aborted || (this.wasAbandoned && !isAnnounced);
-      return !stepTry.isDiscarded && !wasAborted && this.#fail(stepTry, error, durationMs());
+      const isDue = !stepTry.isDiscarded && !wasAborted && this.#fail(stepTry, error, durationMs());
+      ending = isDue ? "retried" : "failed";
+      return isDue;
     } finally {
+      run.tries.remove(stepTry, ending);
       this.#try = undefined;
     }
   }

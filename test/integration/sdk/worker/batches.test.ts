@@ -1,6 +1,6 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { z } from "zod";
-import type { Client } from "taskmesh/client";
+import type { Client, SubmitOptions } from "taskmesh/client";
 import { startTestMesh, type TestMesh } from "taskmesh/testing";
 import {
   type BatchHandler,
@@ -47,7 +47,7 @@ function startWorker(
   return mesh.startWorker({ log: () => undefined, ...options, handlers });
 }
 
-function submit(count: number, options: { maxAttempts?: number; timeoutMs?: number } = {}) {
+function submit(count: number, options: SubmitOptions = {}) {
   const numbers = Array.from({ length: count }, (_, number) => number);
   return Promise.all(
     numbers.map((number) => client.submit(type, number, { queue: type, ...options })),
@@ -70,7 +70,6 @@ async function why(handle: { id: string } | undefined) {
   const response = await fetch(`${mesh.gateway}/tasks/${handle?.id}/why`);
   return (await response.json()) as {
     reasons: { code: string }[];
-    attempts: { ended: { code: string } }[];
   };
 }
 
@@ -147,34 +146,81 @@ describe("failures", () => {
     expect(calls).toEqual([[0, 1, 2], [2]]);
   });
 
+  const poisons = {
+    throws: () => Promise.reject(new Error("poison")),
+    hangs: () => new Promise<never>(() => undefined),
+  };
+
   test.each([
-    ["throws", () => Promise.reject(new NonRetryableError("poison")), "poison"],
-    ["hangs", () => new Promise<never>(() => undefined), "did not finish within 500 ms"],
-    ["miscounts", () => [], "returned a list of 0 for a batch of 1"],
-  ])("if a task %s, the others complete in their only attempt", async (name, fail, message) => {
-    useType(name);
-    const handles = await submit(8, { maxAttempts: 1, timeoutMs: name === "hangs" ? 500 : 0 });
-    const logged: string[] = [];
-    await startWorker(
-      { size: 8, waitMs: LONG_WAIT_MS },
-      (tasks) => (tasks.some(({ data }) => data === 5) ? fail() : undefined),
-      { concurrency: 1, log: (line) => void logged.push(line.message) },
+    ["throws", 1],
+    ["throws", 3],
+    ["hangs", 3],
+  ] as const)(
+    "if a task %s, no task has more calls than its %i attempts",
+    async (name, maxAttempts) => {
+      useType(`${name}-${maxAttempts}`);
+      const backoff = { type: "fixed", delayMs: 0 } as const;
+      const handles = await submit(8, {
+        maxAttempts,
+        backoff,
+        timeoutMs: name === "hangs" ? 500 : 0,
+      });
+      await startWorker(
+        { size: 8, waitMs: LONG_WAIT_MS },
+        (tasks) => (tasks.some(({ data }) => data === 5) ? poisons[name]() : undefined),
+        { concurrency: 1 },
+      );
+
+      const tasks = await finished(handles);
+
+      const callsOf = (data: unknown) => calls.filter((call) => call.includes(Number(data)));
+      expect(tasks.map(({ data }) => callsOf(data).length)).toEqual(
+        tasks.map(({ attempts }) => attempts),
+      );
+      const dead = tasks.filter(({ status }) => status === "dead").map(({ data }) => data);
+      expect(dead).toEqual(maxAttempts === 1 ? [0, 1, 2, 3, 4, 5, 6, 7] : [5]);
+      expect(callsOf(5).at(-1)).toHaveLength(maxAttempts === 1 ? 8 : 1);
+      expect(Math.max(0, ...sizes().slice(1))).toBeLessThanOrEqual(4);
+    },
+  );
+
+  test.each([
+    ["an object", { count: 8 }, "no list"],
+    ["a short list", [1], "a list of 1"],
+  ])("returning %s repeats nothing", async (name, returned, description) => {
+    useType(name.replaceAll(" ", "-"));
+    const handles = await submit(8);
+    await startWorker({ size: 8 }, () => returned as never);
+
+    const error = {
+      name: "UnusableResult",
+      message: expect.stringContaining(description) as string,
+    };
+    expect(await finished(handles)).toMatchObject(
+      Array(8).fill({ status: "dead", attempts: 1, error }),
+    );
+    expect(sizes()).toEqual([8]);
+  });
+
+  test("the result of Promise.allSettled is a list of outcomes", async () => {
+    useType("settled");
+    const handles = await submit(2, { maxAttempts: 1 });
+    const send = (data: number) =>
+      data === 0 ? Promise.resolve("sent") : Promise.reject(new Error("bounced"));
+    await startWorker({ size: 2 }, (tasks) =>
+      Promise.allSettled(tasks.map(({ data }) => send(data))),
     );
 
-    const tasks = await finished(handles);
-
-    expect(tasks.filter(({ status }) => status !== "completed")).toMatchObject([
-      { data: 5, status: "dead", error: { message: expect.stringContaining(message) as string } },
+    expect(await finished(handles)).toMatchObject([
+      { status: "completed", result: "sent" },
+      { status: "dead", error: { message: "bounced" } },
     ]);
-    expect(tasks.map(({ attempts }) => attempts)).toEqual(Array(8).fill(1));
-    expect(logged.filter((line) => line.startsWith("a batch of 8 tasks failed"))).toHaveLength(1);
-    expect((await why(handles[0])).attempts[0]?.ended.code).toBe("batch_failed");
   });
 
   test.each([
     ["snooze", 1],
     ["retryAfter", 2],
-  ] as const)("%s delays the whole batch without splitting it", async (method, attempts) => {
+  ] as const)("%s delays every task of the batch", async (method, attempts) => {
     useType(method);
     const handles = await submit(5);
     await startWorker({ size: 5, waitMs: LONG_WAIT_MS }, (_, context) =>
@@ -182,7 +228,7 @@ describe("failures", () => {
     );
 
     expect(await finished(handles)).toMatchObject(Array(5).fill({ status: "completed", attempts }));
-    expect(sizes()).toEqual([5, 5]);
+    expect(calls.flat()).toHaveLength(10);
   });
 
   test("schemas and middleware apply to each task", async () => {

@@ -21,13 +21,12 @@ test.each([
   ["too large", "x".repeat(65_535), "at most 65536 bytes"],
   ["not JSON", 1n, "chunk"],
   ["nested too deeply", JSON.parse("[".repeat(101) + "]".repeat(101)), "chunk"],
-  ["half of a surrogate pair", "\ud83d", "ctx.stream: chunk"],
 ])("a chunk that is %s is rejected", (_, chunk, message) => {
   expect(() => fakeContext().stream(chunk)).toThrow(message);
 });
 
-test.each([NaN, -1, 86_400_001, "1"])("a block of %j ms is rejected", async (forMs) => {
-  await expect(fakeContext().limits.block("llm", forMs as number)).rejects.toThrow("forMs");
+test.each([NaN, -1, new Date(0)])("a block of %s is rejected", async (delay) => {
+  await expect(fakeContext().limits.block("llm", delay as number)).rejects.toThrow("delay");
 });
 
 test("a block counts as a call of ctx, so a loop may repeat its step's name", async () => {

@@ -78,7 +78,7 @@ describe("a timeout in an ordered key", () => {
       return returned.promise;
     };
     const { executor, reports } = harnessWith({ stubborn });
-    executor.run(assignmentOf("stubborn", { timeoutMs: 100, hasOrderedKey: true }));
+    executor.run(assignmentOf("stubborn", { timeoutMs: 100, keepsSlot: true }));
     await turns();
     await vi.advanceTimersByTimeAsync(100 + KEY_HOLD_MS - 1);
     expect([signals[0]?.aborted, reports]).toEqual([true, []]);
