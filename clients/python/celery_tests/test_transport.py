@@ -219,33 +219,37 @@ def test_a_program_observes_the_same_on_both_brokers(site):
 
 
 @pytest.mark.parametrize("site", ["redis", "mesh"], indirect=True)
-def test_control_commands_reach_delayed_tasks_on_both_brokers(site):
+@pytest.mark.parametrize("order", ["é-17", "17"])
+def test_control_commands_reach_delayed_tasks_on_both_brokers(site, order):
     app, note = site.app, site.app.tasks["shop.note"]
     inspect = app.control.inspect(timeout=WAIT_SECONDS, limit=1)
     site.worker("-Pthreads", "--without-mingle")
     assert outcome_is_known(site.send("add", 1, 2))
 
     def send(stamp, countdown):
-        return note.s(stamp).stamp(order=stamp).apply_async(countdown=countdown)
+        return note.s(f"for {len(stamp)}").stamp(order=stamp).apply_async(countdown=countdown)
 
     def scheduled():
         return {one["request"]["id"] for one in inspect.scheduled()["w0@test"]}
 
     kept, by_id, terminated = (send("later", 600) for _ in range(3))
     eventually(lambda: scheduled() == {kept.id, by_id.id, terminated.id})
-    assert inspect.query_task(kept.id)["w0@test"][kept.id][1]["args"] == ["later"]
+    assert inspect.query_task(kept.id)["w0@test"][kept.id][1]["args"] == ["for 5"]
     assert app.control.purge() == 0
     replied = {"reply": True, "limit": 1, "timeout": WAIT_SECONDS}
     app.control.revoke(by_id.id, **replied)
     app.control.broadcast("terminate", {"signal": "TERM", "task_id": terminated.id}, **replied)
-    stamped, similar = [send("é-17", 3) for _ in range(10)], send("é-171", 3)
-    app.control.revoke_by_stamped_headers({"order": "é-17"}, **replied)
+    stamped, similar = [send(order, 3) for _ in range(10)], send(f"{order}1", 3)
+    app.control.revoke_by_stamped_headers({"order": order}, **replied)
     # On Redis, the first worker must have received them before the second starts.
     assert outcome_is_known(site.send("add", 1, 2))
     site.worker("-Pthreads", "--without-mingle")
 
     assert all(map(outcome_is_known, [*stamped, similar]))
-    assert ({one.state for one in stamped}, site.journal()) == ({"REVOKED"}, ["é-171"])
+    assert ({one.state for one in stamped}, site.journal()) == (
+        {"REVOKED"},
+        [f"for {len(order) + 1}"],
+    )
     if app.conf.broker_url.startswith("taskmesh"):
         assert [task_of(one).status for one in (by_id, terminated)] == ["cancelled"] * 2
         replies = app.control.inspect(timeout=WAIT_SECONDS, limit=2)

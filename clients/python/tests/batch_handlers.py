@@ -59,6 +59,8 @@ def outcomes_for(items: Sequence[BatchItem[Page]]) -> list[Receipt | Exception]:
     texts = [item.data.text for item in items]
     if "poison" in texts:
         raise NonRetryableError("poison")
+    if "flaky" in texts:
+        raise ConnectionError("flaky")
     if "crash" in texts:
         os._exit(7)
     if "limited" in texts:

@@ -4,7 +4,7 @@ import asyncio
 import os
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 
 from taskmesh import App, Backoff, BatchItem, current_task
@@ -72,3 +72,56 @@ def unsteady() -> None:
     ctx.stream(f"attempt {ctx.attempt}")
     if ctx.attempt == 1:
         raise ConnectionError
+
+
+def open_listener() -> Callable[[str], Awaitable[None]]:
+    """Starts a task that streams lines in the caller's context. Returns what sends it one."""
+    lines, stream = asyncio.Queue[str](), current_task().stream
+
+    async def forward() -> None:
+        while True:
+            stream(await lines.get())
+            lines.task_done()
+
+    async def say(line: str) -> None:
+        assert not forwarding.done()
+        lines.put_nowait(line)
+        await lines.join()
+
+    forwarding = asyncio.create_task(forward())
+    return say
+
+
+@app.workflow
+async def listen() -> None:
+    ctx, listeners = current_task(), []
+
+    async def say(line: str) -> None:
+        if not listeners:
+            listeners.append(open_listener())
+        await listeners[0](line)
+
+    for line in ["one", "two", "three"]:
+        await ctx.astep(line, say, line)
+
+
+@app.workflow(backoff=Backoff(0.01))
+async def share_listener() -> None:
+    ctx, opened, spoke = (
+        current_task(),
+        asyncio.Future[Callable[[str], Awaitable[None]]](),
+        asyncio.Event(),
+    )
+
+    async def opener() -> None:
+        opened.set_result(open_listener())
+        await spoke.wait()
+
+    async def other() -> None:
+        await (await opened)("other")
+        TRIES[ctx.id] += 1
+        if TRIES[ctx.id] == 1:
+            raise ConnectionError
+        spoke.set()
+
+    await asyncio.gather(ctx.astep("opener", opener), ctx.astep("other", other))

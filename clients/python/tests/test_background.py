@@ -7,7 +7,7 @@ from concurrent.futures import CancelledError, ThreadPoolExecutor
 
 import pytest
 
-from taskmesh.transport.background import BackgroundLoop
+from taskmesh.transport.background import CALLS_PER_ITERATION, BackgroundLoop
 
 WAIT_SECONDS = 30
 
@@ -53,3 +53,27 @@ def test_closing_the_loop_cancels_a_blocked_call() -> None:
         background.close(lambda: None)
 
     assert isinstance(call.exception(), CancelledError)
+
+
+def test_a_burst_of_calls_starts_in_order_over_many_iterations() -> None:
+    background, has_arrived = BackgroundLoop(), threading.Event()
+    started: list[int] = []
+    counts: list[int] = []
+
+    async def work(n: int) -> None:
+        started.append(n)
+        await asyncio.sleep(0)
+        counts.append(len(started))
+
+    async def burst() -> None:
+        background.loop.call_soon_threadsafe(has_arrived.wait)
+        calls = asyncio.gather(*(background.arun(work(n)) for n in range(1_000)))
+        await asyncio.sleep(0)
+        has_arrived.set()
+        await calls
+
+    asyncio.run(burst())
+    background.close(lambda: None)
+
+    assert started == list(range(1_000))
+    assert counts[0] <= 2 * CALLS_PER_ITERATION

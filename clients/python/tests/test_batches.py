@@ -110,20 +110,21 @@ def test_each_task_gets_its_own_outcome(batched: Batched) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "message"), [("poison", "poison"), ("short", "returned 0 outcomes for 1 tasks")]
+    ("text", "name", "is_retryable"),
+    [
+        ("flaky", "ConnectionError", True),
+        ("poison", "NonRetryableError", False),
+        ("short", "UnusableResult", False),
+    ],
 )
-def test_a_failed_call_blames_a_task_only_if_it_is_alone(
-    batched: Batched, text: str, message: str
+def test_a_failed_call_fails_an_attempt_of_each_task(
+    batched: Batched, text: str, name: str, is_retryable: bool
 ) -> None:
     *shared, invalid = batched.run("a", text, {})
-    (alone,) = batched.run(text)
 
-    assert [one.batch_failed for one in shared] == [2, 2]
-    assert (
-        f"middleware {shared[0].task_id} NonRetryableError True" in batched.worker.log.read_text()
-    )
+    failures = [(one.failure.error.name, one.failure.retryable) for one in shared]
+    assert failures == [(name, is_retryable)] * 2
     assert invalid.failure.error.name == "InvalidDataError"
-    assert message in alone.failure.error.message and not alone.failure.retryable
 
 
 def test_a_delay_or_snooze_applies_to_every_task(batched: Batched) -> None:
@@ -135,16 +136,14 @@ def test_a_call_has_the_shortest_timeout_of_its_tasks(batched: Batched, tmp_path
     slow = {"text": "slow", "gate": str(tmp_path / "never"), "timeout_ms": 50}
 
     shared = batched.run({"text": "a", "timeout_ms": 600_000}, slow, "b")
-    (alone,) = batched.run(slow)
 
-    assert [one.batch_failed for one in shared] == [3, 3, 3]
-    assert alone.failure.timed_out
+    assert [one.failure.timed_out for one in shared] == [True] * 3
 
 
-def test_a_crash_splits_the_batch(batched: Batched) -> None:
+def test_a_crash_fails_every_task(batched: Batched) -> None:
     if batched.pool == "process":
-        assert [one.batch_failed for one in batched.run("a", "crash")] == [2, 2]
-        assert batched.run("crash")[0].failure.error.name == "ProcessExited"
+        names = [one.failure.error.name for one in batched.run("a", "crash")]
+        assert names == ["ProcessExited"] * 2
 
 
 def test_a_task_that_ends_early_counts_but_is_left_out(batched: Batched) -> None:
@@ -213,16 +212,16 @@ def test_shutdown_hands_back_every_batch(stopping: Batched, tmp_path: Path) -> N
 
 
 def test_one_poison_task_dies_alone(taskmesh_mesh: TemporaryMesh) -> None:
-    texts = ["a", "b", "poison", "c", "d", "e"]
+    texts = ["a", "b", "flaky", "c", "d", "e"]
     with taskmesh_mesh.run(app, concurrency=1):
-        once = index.with_options(max_attempts=1)
-        handles = app.submit_many(once.submission(Page(text, Decimal("0.1"))) for text in texts)
+        twice = index.with_options(max_attempts=2)
+        handles = app.submit_many(twice.submission(Page(text, Decimal("0.1"))) for text in texts)
         tasks = [one.wait(timeout=60) for one in handles]
 
-        assert [one.status == "dead" for one in tasks] == [text == "poison" for text in texts]
+        assert [one.status == "dead" for one in tasks] == [text == "flaky" for text in texts]
         assert tasks[0].data == {"text": "a", "price": "0.1", "gate": ""}
         assert handles[-1].result().price == Decimal("0.1")
-        assert any(len(one.result["batch"]) > 1 for one in tasks if one.result)
+        assert max(one.attempts for one in tasks) == 2
 
 
 def test_run_batch_returns_each_outcome_and_raises_the_error_of_the_call() -> None:

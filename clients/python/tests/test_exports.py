@@ -37,9 +37,10 @@ def test_a_stored_class_name_may_lack_its_subpackage() -> None:
     assert "$taskmesh.family:TaskResult" in text
     assert step_result(text, object) == result
 
-    text = error_json(UnusableResult("too large"), True).replace("taskmesh.worker.", "taskmesh.")
-    assert "taskmesh.attempt:UnusableResult" in text
-    assert type(stored_error(text)) is UnusableResult
+    text = error_json(UnusableResult("too large"), True)
+    for module in ("taskmesh.attempt", "taskmesh.worker.attempt"):
+        stored = text.replace("taskmesh.errors:UnusableResult", f"{module}:UnusableResult")
+        assert stored != text and type(stored_error(stored)) is UnusableResult
 
 
 def test_derived_methods_keep_their_signatures() -> None:

@@ -3,11 +3,12 @@
 import asyncio
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
+from email.utils import format_datetime
 from typing import Any
 
 import pytest
 
-from taskmesh import App, KeyRemoval, KeySettings, Rate, RefusedError, current_task
+from taskmesh import App, KeyRemoval, KeySettings, Rate, RefusedError, RetryAfterError, current_task
 from taskmesh.client.limits import Limits
 from taskmesh.testing import FakeContext, TemporaryMesh, eager
 
@@ -49,6 +50,7 @@ def mesh(taskmesh_mesh: TemporaryMesh) -> Iterator[TemporaryMesh]:
     with taskmesh_mesh.run(app):
         app.limits.set("llm", rate=Rate(1_200_000, per=60), concurrency=200)
         yield taskmesh_mesh
+        taskmesh_mesh.reset()
         app.limits.delete("llm")
 
 
@@ -119,6 +121,33 @@ def test_a_replay_does_not_block_again(
         assert summarize.submit().info().uses == {"llm": 900} and local.blocked == {"llm": 30}
 
 
+@pytest.mark.parametrize(
+    ("header", "seconds"), [("120", 120), (timedelta(minutes=10), 600), ("9999999", 86_400)]
+)
+def test_a_retry_after_header_is_taken_as_it_is(
+    mesh: TemporaryMesh, header: str | timedelta, seconds: int
+) -> None:
+    now = datetime.now(UTC)
+    text = header if isinstance(header, str) else format_datetime(now + header, usegmt=True)
+
+    app.limits.block("llm", text)
+
+    blocked = app.limits.get("llm").blocked_until - now
+    assert [blocked.total_seconds(), RetryAfterError(text).seconds] == pytest.approx(
+        [seconds, seconds], abs=60
+    )
+    assert RetryAfterError(None).seconds == RetryAfterError("soon").seconds == 1
+
+
+def test_a_limit_in_use_cannot_be_deleted(mesh: TemporaryMesh) -> None:
+    app.schedules.put("digest", "@daily", "summarize")
+
+    with pytest.raises(RefusedError, match="a schedule uses") as rejection:
+        app.limits.delete("llm")
+
+    assert rejection.value.code == "not_deletable"
+
+
 def test_a_tenant_is_removed_with_its_queue(mesh: TemporaryMesh) -> None:
     options: Any = {"concurrency_key": "gone", "queue": "own"}
     app.keys.pause("gone")
@@ -142,8 +171,10 @@ def test_bad_input_names_its_field(mesh: TemporaryMesh) -> None:
         ("key", lambda: app.keys.pause(None)),
         ("key", lambda: app.keys.remove("")),
         ("queue", lambda: app.keys.remove("acme", queue="")),
+        ("queue", lambda: app.keys.remove("acme", queue=None)),
+        ("queue", lambda: list(app.keys.list(queue=None))),
         ("duration", lambda: app.limits.block("llm", -1)),
-        ("duration", lambda: app.limits.block("llm", "30")),
+        ("duration", lambda: app.limits.block("llm", ["30"])),
         ("uses", lambda: app.submit("plain", uses=["llm"])),
         ("uses", lambda: app.submit("plain", uses={"llm": 1.5})),
         ("uses.llm", lambda: app.submit("plain", uses={"llm": 0})),

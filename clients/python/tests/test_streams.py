@@ -8,7 +8,17 @@ from typing import Any
 
 import pytest
 from conftest import eventually
-from stream_handlers import app, awrite, echo, report, stumble, unsteady, write
+from stream_handlers import (
+    app,
+    awrite,
+    echo,
+    listen,
+    report,
+    share_listener,
+    stumble,
+    unsteady,
+    write,
+)
 
 from taskmesh import App, Handle, RefusedError, StreamItem, UnavailableError, current_task
 from taskmesh.gen.external_worker_service_pb2 import TaskToRun
@@ -90,6 +100,26 @@ def output_of(handle: Handle[None]) -> list[Any]:
 
 def test_a_try_replaces_the_output_of_its_step(mesh: TemporaryMesh) -> None:
     assert output_of(unsteady.submit()) == ["top", "draft", "try 2", "attempt 2"]
+
+
+def test_a_listener_of_an_earlier_step_writes_for_the_running_step(mesh: TemporaryMesh) -> None:
+    assert output_of(listen.submit()) == ["one", "two", "three"]
+
+
+def test_a_retry_of_a_step_that_shares_a_listener_leaves_a_gap(mesh: TemporaryMesh) -> None:
+    assert "gap" in [item.type for item in share_listener.submit().stream()]
+
+
+def test_a_reader_can_join_characters_that_were_split(mesh: TemporaryMesh) -> None:
+    own = App()
+
+    @own.task
+    def relay() -> None:
+        for index, text in [(0, "Hi \ud83d"), (1, "\ud83c"), (0, "\ude00!"), (1, "\udf89")]:
+            current_task().stream({"index": index, "delta": text})
+
+    with mesh.run(own):
+        assert [one["delta"] for one in output_of(relay.submit())] == ["Hi ", "", "😀!", "🎉"]
 
 
 def assert_restarts(handle: Handle[None]) -> None:

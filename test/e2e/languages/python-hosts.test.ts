@@ -8,7 +8,13 @@ import { hasPostgres, startPostgres } from "../../../bench/systems/postgres.js";
 import { packageRoot } from "../../support/built-cli.js";
 import { codeBlocks, expectQuotes } from "../docs/code-blocks.js";
 import { ShellCommand } from "../docs/shell-command.js";
-import { FIXTURE_TESTS, HOST_TESTS, PythonPackage, RUN_TIMEOUT_MS } from "./python-package.js";
+import {
+  FIXTURE_TESTS,
+  HOST_TESTS,
+  LOAD_TESTS,
+  PythonPackage,
+  RUN_TIMEOUT_MS,
+} from "./python-package.js";
 
 const python = new PythonPackage();
 
@@ -29,6 +35,11 @@ test(
     await python.testWithoutMesh(FIXTURE_TESTS);
   },
 );
+
+test("gives each of 20,000 calls its turn", { timeout: RUN_TIMEOUT_MS }, async (context) => {
+  python.skipIfMissing(context);
+  await python.testWithoutMesh(LOAD_TESTS);
+});
 
 test("reports errors to Sentry 2", { timeout: RUN_TIMEOUT_MS }, async (context) => {
   python.skipIfMissing(context);

@@ -19,7 +19,8 @@ export const RUN_TIMEOUT_MS = 900_000;
 export const HOST_TESTS = ["tests/test_hosts.py", "tests/test_pool.py", "tests/test_prefetch.py"];
 /** These use only the mesh of the pytest fixture. */
 export const FIXTURE_TESTS = ["tests/test_observability.py", "tests/test_workflows.py"];
-export const SLOW_TESTS = [...HOST_TESTS, ...FIXTURE_TESTS];
+export const LOAD_TESTS = ["tests/test_many_calls.py"];
+export const SLOW_TESTS = [...HOST_TESTS, ...FIXTURE_TESTS, ...LOAD_TESTS];
 const INSTALL = ["pip", "install", "--quiet", "--disable-pip-version-check"];
 const PYTEST = ["pytest", "--quiet", "-o", `taskmesh_command="${process.execPath}" "${cliEntry}"`];
 /** What the build and the Python tests read. */

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from .redaction import redact
-from .times import Duration, seconds_of
+from .times import Delay, delay_seconds
 lazy from .task_info import TaskInfo
 
 PROXY_LIMIT_HINT = (
@@ -65,6 +65,10 @@ class NonRetryableError(Exception):
     """Raise this in a handler to mark the task dead without further attempts."""
 
 
+class UnusableResult(NonRetryableError):
+    """The handler's result cannot be stored, and another attempt would not change that."""
+
+
 class TaskStoppedError(NonRetryableError):
     """A workflow cannot safely continue or roll back. The message has the remedy.
 
@@ -115,12 +119,14 @@ class SoftTimeoutError(Exception):
 class RetryAfterError(Exception):
     """Raise this in a handler to retry after `seconds`, overriding the backoff.
 
-    It uses an attempt; `current_task().snooze` does not.
+    It uses an attempt; `current_task().snooze` does not. `seconds` can also be a Retry-After
+    header.
     """
 
-    def __init__(self, seconds: Duration, message: str = "") -> None:
-        super().__init__(message or f"retry in {seconds_of(seconds)} s")
-        self.seconds = float(seconds_of(seconds))
+    def __init__(self, seconds: Delay, message: str = "") -> None:
+        delay = delay_seconds(seconds)
+        super().__init__(message or f"retry in {delay} s")
+        self.seconds = float(delay)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _unpickle, (type(self), self.args), vars(self)

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from .client.app import FALLBACK, App, Task
-from .client.handle import FINISHED
+from .client.finish_waits import FINISHED
 from .client.options import apply_declarations
 from .errors import RefusedError, TaskStoppedError
 from .gen import task_pb2 as pb
@@ -116,9 +116,9 @@ class LocalMesh(MemoryMesh):
             )
         return stored
 
-    async def read_stream(self, position: StreamPosition, wait: float) -> StreamPage:
+    async def read_stream(self, position: StreamPosition, is_idle: bool) -> StreamPage:
         """It has the chunks, and the statuses with which attempts start and tasks finish."""
-        tasks = [await self.get_task(position.id, wait, 0, False)]
+        tasks = [await self.get_task(position.id, 1, 0, False)]
         tasks += self._related(position.id, True) if position.descendants else []
         items = [one for task in tasks for one in self._streams[task.id]]
         later = (one for one in items if one.cursor > position.after)

@@ -11,7 +11,7 @@ from typing import Any
 
 from .chunks import fields_of
 from .client.app import Task
-from .client.handle import FINISHED
+from .client.finish_waits import FINISHED
 from .errors import RefusedError, TaskStoppedError
 from .gen import task_family_pb2 as family_pb
 from .gen import task_pb2

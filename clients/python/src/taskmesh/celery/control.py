@@ -86,17 +86,18 @@ def _revoke_by_stamps(
     for header, stamps in headers.items():
         revoked = maybe_list(stamps) or []
         for queue in channel.receiver.queues:
-            for tasks in _search(channel, queue, revoked[0] if len(revoked) == 1 else header):
+            for tasks in _search(channel, queue, [header, *(revoked if len(revoked) == 1 else ())]):
                 found = [one for one in tasks if _has_stamp(one, header, revoked)]
                 _cancel(channel.store, queue, [TaskRef(id=one.id) for one in found])
     return reply
 
 
-def _search(channel: Channel, queue: str, value: object) -> Iterator[list[Task]]:
-    """Yields pages of waiting tasks, which include those whose message has the value."""
+def _search(channel: Channel, queue: str, values: list[object]) -> Iterator[list[Task]]:
+    """Yields pages of waiting tasks, which include those whose message has all the values."""
     connection = channel.broker.app.connection
-    # These characters are the same in JSON.
-    text = max(re.findall(r"[A-Za-z0-9_-]{1,64}", str(value)), key=len, default="")
+    # These characters are the same in JSON. A search for a number would skip the message's headers.
+    strings = [one for one in values if isinstance(one, str)]
+    text = max(re.findall(r"[A-Za-z][A-Za-z0-9_-]{0,63}", " ".join(strings)), key=len, default="")
     statuses = ["TASK_STATUS_SCHEDULED", "TASK_STATUS_PENDING"]
     waiting = TaskFilter(queues=[queue], statuses=statuses, label=LABEL, text=text)
     request = ListTasksRequest(filter=waiting, limit=PAGE_SIZE, linearizable=True)

@@ -19,7 +19,7 @@ from contextvars import Context, copy_context
 from datetime import datetime
 from itertools import islice, takewhile
 from pathlib import Path
-from types import GenericAlias
+from types import EllipsisType, GenericAlias
 from typing import Any, Literal, Protocol, Unpack, cast, overload
 
 from ..django_debug import protect_error_reports
@@ -42,7 +42,7 @@ from ..transport.forks import PerProcess
 from ..transport.target import target_of_arguments
 from ..transport.tls import Tls
 from ..type_hints import annotation_of, signature_of
-from ..values import MismatchError, json_of, native_json, restore
+from ..values import MismatchError, has_bytes, json_of, native_json, restore
 from .base import DEFAULT_TIMEOUT_SECONDS, Client, positive_seconds
 from .batch import BatchHandler, BatchItem
 from .handle import Handle
@@ -353,27 +353,29 @@ class App(Client):
     def list(
         self,
         *,
-        status: Status | Sequence[Status] | None = None,
-        type: str | Sequence[str] | None = None,
-        queue: str | Sequence[str] | None = None,
-        text: str = "",
-        concurrency_key: Key | None = None,
-        unique_key: Key | None = None,
-        debounce_key: Key | None = None,
-        idempotency_key: Key | None = None,
-        parent: str | None = None,
-        worker: str | Sequence[str] | None = None,
-        error: str = "",
-        since: datetime | None = None,
-        until: datetime | None = None,
-        finished_since: datetime | None = None,
-        finished_until: datetime | None = None,
-        waiting_for: WaitReason | Sequence[WaitReason] | None = None,
-        job_id: Key | None = None,
-        job_name: Key | None = None,
+        status: Status | Sequence[Status] | EllipsisType = ...,
+        type: str | Sequence[str] | EllipsisType = ...,
+        queue: str | Sequence[str] | EllipsisType = ...,
+        text: str | EllipsisType = ...,
+        concurrency_key: Key | EllipsisType = ...,
+        unique_key: Key | EllipsisType = ...,
+        debounce_key: Key | EllipsisType = ...,
+        idempotency_key: Key | EllipsisType = ...,
+        parent: str | EllipsisType = ...,
+        worker: str | Sequence[str] | EllipsisType = ...,
+        error: str | EllipsisType = ...,
+        since: datetime | EllipsisType = ...,
+        until: datetime | EllipsisType = ...,
+        finished_since: datetime | EllipsisType = ...,
+        finished_until: datetime | EllipsisType = ...,
+        waiting_for: WaitReason | Sequence[WaitReason] | EllipsisType = ...,
+        job_id: Key | EllipsisType = ...,
+        job_name: Key | EllipsisType = ...,
         order: Literal["newest", "oldest"] = "newest",
     ) -> Listing[TaskInfo]:
         """Lists tasks that match every filter; an empty list matches none. Supports `for` and `async for`.
+
+        A filter that is None or an empty string is rejected, because it would match every task.
 
         :param text: a task ID, a key, or text to find in data, metadata and errors
         :param parent: the ID of the task that submitted them
@@ -470,9 +472,9 @@ class App(Client):
     def watch(
         self,
         *,
-        ids: Sequence[str] | None = None,
-        type: str | None = None,
-        queue: str | None = None,
+        ids: Sequence[str] | EllipsisType = ...,
+        type: str | EllipsisType = ...,
+        queue: str | EllipsisType = ...,
         last_event_id: str | None = None,
     ) -> Watch:
         """Streams task changes, once each and in order. Supports `for` and `async for`.
@@ -483,8 +485,9 @@ class App(Client):
         task_filter = filter_of({"ids": ids, "type": type, "queue": queue})
         request = WatchTasksRequest(ids=task_filter.ids if task_filter else ())
         for name, value in (("type", type), ("queue", queue)):
-            with converting(name, value, "a string"):
-                request.MergeFrom(WatchTasksRequest(**cast(Any, {name: value})))
+            if value is not ...:
+                with converting(name, value, "a string"):
+                    setattr(request, name, value)
         return Watch(self.connection, request, last_event_id, is_empty=task_filter is None)
 
     @property
@@ -591,7 +594,8 @@ class App(Client):
             return argument_json(data, task._annotation("data"), "data")
         if task is None or not isinstance(data, dict):
             return untyped_json(data)
-        return native_json(data) or json_of(
+        is_ambiguous = any(has_bytes(task._parameter_type(key)) for key in data)
+        return (not is_ambiguous and native_json(data)) or json_of(
             {key: task._argument_as_json(key, value) for key, value in data.items()}
         )
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from types import NoneType, UnionType
 from typing import Any, NoReturn, get_args, get_origin
 
-from ..errors import NonRetryableError, invalid
+from ..errors import NonRetryableError, UnusableResult, invalid
 from ..steps.current_task import CurrentTask, ObservedTask, current_task, running
 from ..steps.run import Interrupted
 from ..times import Duration
@@ -105,7 +105,7 @@ def outcomes_of(returned: Any, count: int) -> Sequence[Any]:
     if is_list and len(returned) == count:
         return list(returned)
     found = f"{len(returned)} outcomes" if is_list else f"a {type(returned).__name__}"
-    raise NonRetryableError(
+    raise UnusableResult(
         f"the batch handler returned {found} for {count} tasks: "
         "return a list with one outcome for each task, in order"
     )

@@ -36,6 +36,7 @@ from ..times import AWARE_DATETIME, Duration, epoch_ms, milliseconds, seconds_of
 from ..transport.connection import Connection, with_timeout
 from ..transport.writer import name_writer
 from ..values import MismatchError, restore
+from .finish_waits import FINISHED, FinishWaits
 from .option_values import Priority, wire_priority
 from .stream import StreamItem, next_items
 from .variants import variants
@@ -49,11 +50,6 @@ LONG_POLL_SECONDS = 20.0
 MIN_LONG_POLL_SECONDS = 1.0
 #: The delay between reads if the nodes allow no waiting or are unreachable.
 POLL_SECONDS = 0.25
-FINISHED = (
-    task_pb2.TASK_STATUS_COMPLETED,
-    task_pb2.TASK_STATUS_DEAD,
-    task_pb2.TASK_STATUS_CANCELLED,
-)
 
 
 class Handle[R]:
@@ -325,10 +321,10 @@ class Handle[R]:
             return await with_timeout(seconds, self._poll_until_finished(), timeout_detail)
 
     async def _poll_until_finished(self) -> task_pb2.Task:
-        wait = LONG_POLL_SECONDS
+        wait, waits = LONG_POLL_SECONDS, FinishWaits.of(self._connection)
         while True:
             try:
-                task = await self._get(wait)
+                task = await waits.wait(self._connection, self.id, wait, self._get)
                 if task.status in (task_pb2.TASK_STATUS_DEAD, task_pb2.TASK_STATUS_CANCELLED):
                     # A node that lags may not have seen a retry yet.
                     with suppress(UnavailableError):
@@ -347,8 +343,12 @@ class Handle[R]:
                 pass
             await asyncio.sleep(POLL_SECONDS)
 
-    async def _get(self, wait: float, linearizable: bool = False) -> task_pb2.Task:
-        return await self._connection.get_task(self.id, wait, self._index, linearizable)
+    async def _get(
+        self, wait: float, min_index: int = 0, *, linearizable: bool = False
+    ) -> task_pb2.Task:
+        return await self._connection.get_task(
+            self.id, wait, max(self._index, min_index), linearizable
+        )
 
     async def _steps_page(self, cursor: str) -> Page[StepInfo]:
         request = ListTaskStepsRequest(id=self.id, cursor=cursor)

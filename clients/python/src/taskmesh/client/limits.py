@@ -10,14 +10,12 @@ from ..gen import limit_pb2 as pb
 from ..listing import Listing, Page
 from ..steps.current_task import parent_engine
 from ..task_info import Key, time_of
-from ..times import Duration
+from ..times import MAX_DELAY_SECONDS, Delay, delay_seconds
 from ..transport.connection import Connection
 from .option_values import limited_ms
 from .options import KEY, wire_text
 from .queues import NO_CHANGE_RULE, PAGE_SIZE, Rate, rate_of, wire_change
 from .variants import variants
-
-MAX_BLOCK_SECONDS = 86_400
 
 
 @dataclass(frozen=True)
@@ -88,7 +86,7 @@ class Keys:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
 
-    def list(self, *, queue: str | None = None) -> Listing[KeyInfo]:
+    def list(self, *, queue: str | EllipsisType = ...) -> Listing[KeyInfo]:
         """The keys that have settings, sorted by key. Supports `for` and `async for`."""
 
         async def page(after: str) -> Page[KeyInfo]:
@@ -110,7 +108,7 @@ class Keys:
         self,
         key: Key,
         *,
-        queue: str | None = None,
+        queue: str | EllipsisType = ...,
         concurrency: int | EllipsisType | None = ...,
         rate: Rate | EllipsisType | None = ...,
         weight: int | EllipsisType | None = ...,
@@ -131,7 +129,7 @@ class Keys:
 
     limit, alimit = variants(_limit)
 
-    async def _pause(self, key: Key, *, queue: str | None = None) -> KeyInfo:
+    async def _pause(self, key: Key, *, queue: str | EllipsisType = ...) -> KeyInfo:
         """No task of the key starts after it returns. Running tasks continue."""
         request = pb.PauseKeyRequest(key=_wire_name("key", key), queue=_wire_queue(queue))
         response = await self._connection.change(lambda node: node.queues.PauseKey, request)
@@ -139,24 +137,24 @@ class Keys:
 
     pause, apause = variants(_pause)
 
-    async def _resume(self, key: Key, *, queue: str | None = None) -> KeyInfo:
+    async def _resume(self, key: Key, *, queue: str | EllipsisType = ...) -> KeyInfo:
         request = pb.ResumeKeyRequest(key=_wire_name("key", key), queue=_wire_queue(queue))
         response = await self._connection.change(lambda node: node.queues.ResumeKey, request)
         return KeyInfo.of(response.key)
 
     resume, aresume = variants(_resume)
 
-    def remove(self, key: Key, *, queue: str | None = None) -> KeyRemoval:
+    def remove(self, key: Key, *, queue: str | EllipsisType = ...) -> KeyRemoval:
         """Deletes the key's schedules, tasks and settings. Unfinished tasks are cancelled first.
 
         :raises RefusedError: "not_deletable" if tasks remain, for example to run their undos
         """
         return self._connection.background.run(self._remove(key, queue))
 
-    async def aremove(self, key: Key, *, queue: str | None = None) -> KeyRemoval:
+    async def aremove(self, key: Key, *, queue: str | EllipsisType = ...) -> KeyRemoval:
         return await self._connection.background.arun(self._remove(key, queue))
 
-    async def _remove(self, key: Key, queue: str | None) -> KeyRemoval:
+    async def _remove(self, key: Key, queue: str | EllipsisType) -> KeyRemoval:
         """The timeout applies to each part."""
         connection, tasks, schedules = self._connection, 0, 0
         request = pb.RemoveKeyRequest(key=_wire_name("key", key), queue=_wire_queue(queue))
@@ -212,15 +210,17 @@ class Limits:
 
     set, aset = variants(_set)
 
-    def block(self, name: str, duration: Duration) -> None:
+    def block(self, name: str, duration: Delay) -> None:
         """Holds back every task that uses the limit, as after a provider's 429 response.
 
         A block that lasts longer stays. A workflow's replay does not block again.
+
+        :param duration: up to a day; also the response's Retry-After header, or None if it has none
         """
         if request := self._block_request(name, duration):
             self._connection.run(self._block(request))
 
-    async def ablock(self, name: str, duration: Duration) -> None:
+    async def ablock(self, name: str, duration: Delay) -> None:
         request, engine = self._block_request(name, duration), parent_engine(self._connection)
 
         async def send() -> None:
@@ -230,9 +230,11 @@ class Limits:
         # A workflow must see the same turns in every run.
         await (engine.in_order(send()) if engine else send())
 
-    def _block_request(self, name: str, duration: Duration) -> pb.BlockLimitRequest | None:
+    def _block_request(self, name: str, duration: Delay) -> pb.BlockLimitRequest | None:
         """For the mesh, 0 ends a block, which a provider's "Retry-After: 0" must not do."""
-        for_ms = limited_ms("duration", duration, MAX_BLOCK_SECONDS)
+        with converting("duration", duration, "seconds, a timedelta or a Retry-After header"):
+            seconds = delay_seconds(duration)
+        for_ms = limited_ms("duration", seconds, MAX_DELAY_SECONDS)
         request = pb.BlockLimitRequest(name=_wire_name("name", name), for_ms=for_ms)
         engine = parent_engine(self._connection)
         return None if request.for_ms == 0 or (engine and engine.is_replaying) else request
@@ -247,7 +249,7 @@ class Limits:
     unblock, aunblock = variants(_unblock)
 
     async def _delete(self, name: str) -> None:
-        """Existing tasks no longer wait for the limit, and new ones cannot use it."""
+        """:raises RefusedError: "not_deletable" if a schedule or an unfinished task uses it"""
         request = pb.DeleteLimitRequest(name=_wire_name("name", name))
         await self._connection.change(lambda node: node.queues.DeleteLimit, request)
 
@@ -269,11 +271,11 @@ def _wire_name(field: str, name: Key) -> str:
         return wire_text(name)
 
 
-def _wire_queue(queue: str | None) -> str:
+def _wire_queue(queue: str | EllipsisType) -> str:
     """For the mesh, an empty name means every queue."""
-    if queue == "":
+    if queue is None or queue == "":
         raise invalid("queue", "must not be empty: name a queue, or omit it")
-    return "" if queue is None else _wire_name("queue", queue)
+    return "" if queue is ... else _wire_name("queue", queue)
 
 
 def _wire_change(**settings: Any) -> dict[str, Any]:

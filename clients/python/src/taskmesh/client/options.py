@@ -251,6 +251,13 @@ def apply_declarations(
     """Adds the options that the application declares for the task, and for its alert."""
     if (defaults := declared(request.type)) is not None:
         _add_omitted(request, defaults)
+    add_alert_definition(request, declared)
+
+
+def add_alert_definition(
+    request: SubmitTaskRequest | task_pb2.TypeDefaults,
+    declared: Callable[[str], task_pb2.TypeDefaults | None],
+) -> None:
     if request.HasField("on_dead") and (alert := declared(request.on_dead.type)) is not None:
         request.on_dead.CopyFrom(alert)
         request.on_dead.ClearField("on_dead")

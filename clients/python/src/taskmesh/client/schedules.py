@@ -189,6 +189,7 @@ class Schedules:
         start_at: datetime | None = None,
         end_at: datetime | None = None,
         limit: int | None = None,
+        take_over: bool = False,
         **options: Unpack[Options],
     ) -> Schedule:
         """Creates or replaces a schedule.
@@ -202,6 +203,7 @@ class Schedules:
         :param start_at: no occurrence is before this time; changing it restarts the count toward `limit`
         :param end_at: no occurrence is after this time
         :param limit: maximum number of occurrences, including skipped ones
+        :param take_over: also replace a schedule of another queue or concurrency key, instead of failing
         """
         spec = ScheduleSpec(
             cron,
@@ -216,7 +218,7 @@ class Schedules:
             options=options,
         )
         return Schedule.of(
-            self._connection.run(self._put(_request(name, spec, self._encode))).schedule
+            self._connection.run(self._put(_request(name, spec, self._encode), take_over)).schedule
         )
 
     async def aput(
@@ -232,6 +234,7 @@ class Schedules:
         start_at: datetime | None = None,
         end_at: datetime | None = None,
         limit: int | None = None,
+        take_over: bool = False,
         **options: Unpack[Options],
     ) -> Schedule:
         spec = ScheduleSpec(
@@ -247,7 +250,11 @@ class Schedules:
             options=options,
         )
         return Schedule.of(
-            (await self._connection.arun(self._put(_request(name, spec, self._encode)))).schedule
+            (
+                await self._connection.arun(
+                    self._put(_request(name, spec, self._encode), take_over)
+                )
+            ).schedule
         )
 
     def sync(
@@ -317,7 +324,9 @@ class Schedules:
         response = await self._connection.read(lambda node: node.schedules.ListSchedules, request)
         return [Schedule.of(schedule) for schedule in response.schedules], response.next_after
 
-    async def _put(self, request: schedule_service_pb2.PutScheduleRequest) -> Any:
+    async def _put(self, request: schedule_service_pb2.PutScheduleRequest, take_over: bool) -> Any:
+        with converting("take_over", take_over, "True or False"):
+            request.take_over = take_over
         apply_declarations(request.task, self._defaults_of)
         return await self._connection.change(lambda node: node.schedules.PutSchedule, request)
 

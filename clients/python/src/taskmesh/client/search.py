@@ -78,34 +78,35 @@ FILTERS: dict[str, tuple[str, Callable[[Any], Any], str]] = {
 }
 
 
+#: The filters that take several values accept these.
+LISTS = (list, tuple, set, frozenset)
+
+
 def filter_of(filters: Mapping[str, Any]) -> TaskFilter | None:
-    """Ignores filters that are None. Returns None if one is an empty list, and selects nothing."""
+    """Omits filters that are `...`. Returns None if one is an empty list, and selects nothing."""
     task_filter, is_possible = TaskFilter(), True
     for name, value in filters.items():
         if name not in FILTERS:
             raise invalid(name, f"is not a valid filter; use one of: {', '.join(FILTERS)}")
-        if value is None:
+        if value is ...:
             continue
+        if any(one in (None, "") for one in (value if isinstance(value, LISTS) else [value])):
+            raise invalid(name, EMPTY_RULE)
         field, convert, expected = FILTERS[name]
         with converting(name, value, expected):
             part = TaskFilter(**{field: convert(value)})
-        if (value == "" and name not in ("text", "error")) or "" in (*part.queues, *part.types):
-            raise invalid(name, EMPTY_RULE)
-        is_possible &= part != TaskFilter() or value == ""
+        is_possible &= part != TaskFilter()
         task_filter.MergeFrom(part)
     return task_filter if is_possible else None
 
 
 def strict_filter_of(selection: Mapping[str, Any]) -> TaskFilter | None:
-    """For calls in which an ignored filter would pick the wrong tasks."""
-    if not selection:
+    """For calls that need at least one filter."""
+    if all(value is ... for value in selection.values()):
         raise invalid("filter", "is empty: give at least one, such as queue, or pass all=True")
     filters = dict(selection)
     if filters.pop("all", True) is not True:
         raise invalid("all", "must be True, or omitted")
-    for name, value in filters.items():
-        if value is None or value == "":
-            raise invalid(name, EMPTY_RULE)
     return filter_of(filters)
 
 

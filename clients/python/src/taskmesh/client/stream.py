@@ -14,7 +14,6 @@ from ..transport.outcomes import error_of
 
 ItemType = Literal["chunk", "progress", "status", "gap"]
 
-LONG_POLL_SECONDS = 10.0
 RETRY_SECONDS = 0.2
 
 
@@ -62,11 +61,12 @@ async def next_items(
     Once the mesh has responded, the stream outlasts any outage.
     """
     position, has_started = pb.StreamPosition(), cursor != ""
+    is_idle = False
     position.CopyFrom(start)
     position.after = cursor or start.after
     while True:
         try:
-            page = await connection.read_stream(position, LONG_POLL_SECONDS)
+            page = await connection.read_stream(position, is_idle)
         except TaskmeshError as error:
             if not (has_started and is_temporary(error)):
                 raise
@@ -76,4 +76,4 @@ async def next_items(
             raise error_of(page.problem)
         if page.items or page.ended:
             return map(StreamItem.of, page.items), "" if page.ended else page.cursor
-        position.after, has_started = page.cursor, True
+        position.after, has_started, is_idle = page.cursor, True, True

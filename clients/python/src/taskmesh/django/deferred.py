@@ -55,8 +55,10 @@ class DeferredHandle(Handle[object]):
     def _connection(self, connection: Connection) -> None:
         self._target = connection
 
-    async def _get(self, wait: float, linearizable: bool = False) -> task_pb2.Task:
-        return self._withdrawn or await super()._get(wait, linearizable)
+    async def _get(
+        self, wait: float, min_index: int = 0, *, linearizable: bool = False
+    ) -> task_pb2.Task:
+        return self._withdrawn or await super()._get(wait, min_index, linearizable=linearizable)
 
     async def _poll_until_finished(self) -> task_pb2.Task:
         if self._error is not None:

@@ -150,6 +150,7 @@ async def sync_schedules() -> None:
             spec.type,
             spec.data,
             timezone=spec.timezone,
+            take_over=True,
             **spec.options,
         )
         count += await _apply(name, put, problems)

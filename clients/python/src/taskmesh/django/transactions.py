@@ -114,9 +114,11 @@ class OutboxHandle(DeferredHandle):
     def _commit(self) -> None:
         self._error = None
 
-    async def _get(self, wait: float, linearizable: bool = False) -> task_pb2.Task:
+    async def _get(
+        self, wait: float, min_index: int = 0, *, linearizable: bool = False
+    ) -> task_pb2.Task:
         try:
-            return await super()._get(wait, linearizable)
+            return await super()._get(wait, min_index, linearizable=linearizable)
         except RefusedError as error:
             if error.code != "not_found":
                 raise

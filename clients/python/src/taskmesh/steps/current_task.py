@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, NoReturn, cast, overload
 from uuid import uuid4
 
-from ..chunks import chunk_of, with_step
+from ..chunks import GAP, SHARED_STEP, SplitCharacters, chunk_of, with_step
 from ..errors import InvalidEventError, NonRetryableError, is_retryable
 from ..gen.task_family_pb2 import TASK_RELATION_DEPENDENCIES, ListTaskResultsRequest
 from ..gen.task_log_pb2 import TaskLogLine
@@ -32,7 +32,7 @@ from .engine import Engine
 from .family import Children, TaskResult
 from .mode import Mode, block_on
 from .names import Arguments, require_name
-from .scope import Scope, current_scope, is_step_aborted, setting
+from .scope import Scope, current_branch, current_scope, is_step_aborted, setting
 from .step import StepCall
 from .step_options import Step, step_of, wait_ms
 from .waits import EventWait, Now, Patch, Sleep
@@ -84,14 +84,13 @@ class CurrentTask:
         self._on_chunk: Callable[[bytes], object] = bool
         #: For each step that has streamed, its latest try. It is None outside steps.
         self._stream_writers: dict[str, Scope | None] = {}
+        self._characters = SplitCharacters()
         #: Set once the worker has reported that the attempt timed out.
         self._timeout: TimeoutError | None = None
         #: Reported by the pool process that runs the task.
         self._has_process_waited = self._has_process_reset_attempts = False
         self._child_awaited_by_process = ""
         self._may_reset_attempts = False
-        #: Set if its batch has failed as a whole, which uses no attempt.
-        self._failed_batch_size = 0
         self._retry_on: tuple[type[BaseException], ...] | None = None
 
     def __getstate__(self) -> dict[str, Any]:
@@ -113,7 +112,7 @@ class CurrentTask:
         if self._engine and scope and scope.is_nested and scope.run is self._engine.run:
             return scope.is_last_try
         attempt = 1 if self._resets_attempts else self.attempt
-        return attempt >= self.max_attempts and not self._failed_batch_size
+        return attempt >= self.max_attempts
 
     @property
     def idempotency_key(self) -> str:
@@ -131,8 +130,6 @@ class CurrentTask:
 
     def will_retry(self, error: BaseException) -> bool:
         """Whether another attempt follows if the handler raises this error."""
-        if self._failed_batch_size:
-            return True
         if self._engine and self._engine.ends_task(error):
             return False
         return not self.is_last_attempt and is_retryable(error, self._retry_on)
@@ -164,19 +161,31 @@ class CurrentTask:
 
         :raises ValueError: if the value is not JSON, or is too large
         """
-        encoded = chunk_of(chunk)
         if self._engine is None:
-            self._on_chunk(encoded)
+            self._on_chunk(chunk_of(chunk))
             return
-        scope, writers = self._engine.run.caller_scope(), self._stream_writers
-        # A try that has timed out must not write into the output of the next.
-        if self._engine.is_replaying or scope.is_aborted:
+        if self._engine.is_replaying:
             return
-        step, writer = scope.stream_step, scope if scope.is_nested else None
-        is_resumed = self._engine.run.assigned.resumed
-        restarted = writers[step] is not writer if step in writers else is_resumed
-        writers[step] = writer
-        self._on_chunk(with_step(encoded, step, restarted))
+        run = self._engine.run
+        context = run.caller_scope()
+        with run.lock:
+            run.tries.on_mixed_retry = partial(self._on_chunk, GAP)
+            is_replaced = run.tries.is_replaced(context)
+            owner = None if is_replaced else run.tries.owner_of(context)
+        if not is_replaced:
+            self._on_chunk(self._encode_chunk(chunk, owner, run.assigned.resumed))
+        elif context.owner is not current_branch():
+            # A listener may be reporting on another try.
+            self._on_chunk(GAP)
+
+    def _encode_chunk(self, chunk: Any, owner: Scope | None, is_resumed: bool) -> bytes:
+        step = SHARED_STEP if owner is None else owner.stream_step
+        step_try = owner if owner and owner.is_nested else None
+        encoded, writers = self._characters.encode(chunk, step), self._stream_writers
+        is_first = step not in writers
+        restarted = is_resumed and owner is not None if is_first else writers[step] is not step_try
+        writers[step] = step_try
+        return with_step(encoded, step, restarted)
 
     @property
     def _has_waited_for_memory(self) -> bool:

@@ -14,6 +14,7 @@ from ..transport.connection import Connection
 from ..transport.node import Method
 from .loop import WorkerLoop
 from .mode import Mode
+from .running_tries import RunningTries
 from .scope import Scope, current_scope
 
 RETRY_SECONDS = 0.2
@@ -38,6 +39,7 @@ class Run:
         self.connection, self.assigned = connection, assigned
         self.is_cancelled, self.is_draining = is_cancelled, is_draining
         self.pid, self.lock, self.scope = os.getpid(), threading.RLock(), Scope(self)
+        self.tries = RunningTries()
         #: The loop of an `async def` task and of its steps.
         self.home_loop: asyncio.AbstractEventLoop | None = None
         #: The loop of the handler's own code, if the engine can follow its turns.

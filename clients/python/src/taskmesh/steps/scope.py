@@ -29,6 +29,8 @@ class Scope:
         self.is_nested = key is not None
         #: For a try: whether its error would be the step's final one.
         self.is_last_try = False
+        #: For a try: whether its function has returned a value.
+        self.has_succeeded = False
         #: The thread or asyncio task that runs its function.
         self.owner: object = None
         #: Whether a call has followed something other than an outcome, such as I/O.

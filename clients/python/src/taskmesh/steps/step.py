@@ -210,6 +210,17 @@ class StepCall(Call):
             self.is_announced = True
             self.write(pb.FACT_TYPE_STARTED, key=self.key(), digest=self.digest)
         await self.journal.flush(self.mode)
+        with self.run.lock:
+            self.run.tries.add(scope)
+        delay_ms = None
+        try:
+            delay_ms = await self._call_and_record(scope)
+        finally:
+            with self.run.lock:
+                self.run.tries.remove(scope, is_retried=delay_ms is not None)
+        return delay_ms
+
+    async def _call_and_record(self, scope: Scope) -> int | None:
         started_at = time.monotonic()
         try:
             with step_span(self.record.key_name):
@@ -220,6 +231,7 @@ class StepCall(Call):
                 await self.mode.until(self.replay.overdue[-1], ABORT_GRACE_SECONDS)
             return delay_ms
         self.run.check(scope)  # A function that was asked to stop may have returned early.
+        scope.has_succeeded = True
         self._record_result(value, _elapsed_ms(started_at))
         return None
 

@@ -11,7 +11,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
-from contextvars import copy_context
+from contextvars import Context, copy_context
 from functools import partial
 from typing import Any
 from weakref import WeakSet
@@ -27,6 +27,9 @@ from .green_threads import (
     wait_for,
 )
 from .parking import park_at_exit
+
+#: A call needs several iterations of the loop, so a burst of new ones must not make them long.
+CALLS_PER_ITERATION = 100
 
 _loops: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
 
@@ -75,6 +78,7 @@ class BackgroundLoop:
         else:
             threading.Thread(target=serve, name="taskmesh", daemon=True).start()
         self.loop = wait_for(created)
+        self._arrivals = Mailbox(self.loop, CALLS_PER_ITERATION)
         _loops.add(self.loop)
         if is_green():
             park_at_exit(self.loop)
@@ -83,6 +87,9 @@ class BackgroundLoop:
         """Cancels all work, calls `release` in the loop and stops the thread."""
 
         async def finish() -> None:
+            arrived = asyncio.Event()
+            self._arrivals.post(asyncio.Event.set, arrived)
+            await arrived.wait()
             while tasks := asyncio.all_tasks() - {asyncio.current_task()}:
                 for task in tasks:
                     task.cancel()
@@ -101,7 +108,7 @@ class BackgroundLoop:
     def start[T](self, work: Coroutine[Any, Any, T]) -> Future[T]:
         self._begin_call()
         if uses_eventlet():
-            return start_from_hub(self.loop, work)
+            return start_from_thread(self.loop, work, self.loop.call_soon_threadsafe)
         return asyncio.run_coroutine_threadsafe(work, self.loop)
 
     def _begin_call(self) -> None:
@@ -120,7 +127,8 @@ class BackgroundLoop:
 
     async def arun[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Awaits the work from any other loop. Cancelling the call cancels the work."""
-        return await asyncio.wrap_future(self.start(work))
+        self._begin_call()
+        return await asyncio.wrap_future(start_from_thread(self.loop, work, self._arrivals.post))
 
 
 class OnDemandLoop(BackgroundLoop):
@@ -132,6 +140,7 @@ class OnDemandLoop(BackgroundLoop):
 
     def __init__(self) -> None:
         self.loop = _new_loop()
+        self._arrivals = Mailbox(self.loop, CALLS_PER_ITERATION)
         _loops.add(self.loop)
         self._lock = threading.Lock()
         self._thread: threading.Thread | None = None
@@ -205,15 +214,19 @@ def run_from_thread[T](loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any
     return task.result()
 
 
-def start_from_hub[T](loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> Future[T]:
-    """Like `run_coroutine_threadsafe`, but only the caller's eventlet hub touches the future."""
+def start_from_thread[T](
+    loop: asyncio.AbstractEventLoop,
+    work: Coroutine[Any, Any, T],
+    post_to_loop: Callable[[Callable[[Any], object], Any], object],
+) -> Future[T]:
+    """Like `run_coroutine_threadsafe`. Under eventlet, only the caller's hub touches the future."""
     future: Future[T] = Future()
     task: asyncio.Task[T] | None = None
     post = post_to_caller()
 
-    def start() -> None:
+    def start(context: Context) -> None:
         nonlocal task
-        task = loop.create_task(work)
+        task = loop.create_task(work, context=context)
         task.add_done_callback(partial(post, settle))
 
     def settle(finished: asyncio.Task[T]) -> None:
@@ -229,10 +242,10 @@ def start_from_hub[T](loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any,
 
     def cancel(_: object) -> None:
         if future.cancelled() and not loop.is_closed():
-            loop.call_soon_threadsafe(lambda: task and task.cancel())
+            post_to_loop(lambda _: task and task.cancel(), None)
 
     future.add_done_callback(cancel)
-    loop.call_soon_threadsafe(start)
+    post_to_loop(start, copy_context())
     return future
 
 
@@ -253,13 +266,19 @@ class Mailbox:
     the creator's context, so that one task's context never reaches the next task.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, max_per_iteration: int = sys.maxsize
+    ) -> None:
         self._loop, self._context = loop, copy_context()
+        self._max_per_iteration = max_per_iteration
         self._calls: deque[tuple[Callable[[Any], object], Any]] = deque()
         self._is_scheduled = False
 
     def post[T](self, callback: Callable[[T], object], argument: T) -> None:
         self._calls.append((callback, argument))
+        self._schedule()
+
+    def _schedule(self) -> None:
         if not self._is_scheduled:
             self._is_scheduled = True
             self._loop.call_soon_threadsafe(self._deliver, context=self._context)
@@ -267,6 +286,8 @@ class Mailbox:
     def _deliver(self) -> None:
         # Cleared first, so that a concurrent call is either counted below or schedules a delivery.
         self._is_scheduled = False
-        for _ in range(len(self._calls)):
+        for _ in range(min(len(self._calls), self._max_per_iteration)):
             callback, argument = self._calls.popleft()
             self._loop.call_soon(callback, argument)
+        if self._calls:
+            self._schedule()

@@ -2,8 +2,9 @@
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from functools import partial
+from operator import attrgetter
 from typing import Any, cast
 
 from ..errors import TaskmeshError, TimedOutError, invalid
@@ -24,15 +25,18 @@ from .forks import PerProcess
 from .mesh import Mesh
 from .node import Method
 from .outage_clock import OutageClock
+from .pacer import Pacer
+from .stream_reads import StreamReads
 from .transfer_clock import TransferClock
 from .writer import name_writer, until_admitted, until_available, waits_out_outages
 from .writes import Writes
 
 DATA_LIMIT_TTL_SECONDS = 10.0
+STREAM_POLL_SECONDS = 10.0
 
 
 class Connection:
-    """:param is_default_timeout: if so, it pauses for large transfers and for Redis outages"""
+    """:param is_default_timeout: if so, it pauses for large transfers, Redis outages and earlier calls"""
 
     #: Whether tasks stay in this process, as in the eager and capture modes.
     is_local = False
@@ -54,7 +58,9 @@ class Connection:
         self.timeout = timeout
         #: The window for starting retries. The last try needs time to report its failure.
         self.retry_for = timeout - min(2.0, timeout / 2)
+        self._pacer = PerProcess(Pacer)
         self._writes = PerProcess(self._create_writes)
+        self._stream_reads = PerProcess(lambda: StreamReads(self._read_streams))
         self.seeds = frozenset(seeds)
         self._data_limit_bytes = DEFAULT_DATA_LIMIT_BYTES
         self._data_limit_expires_at = 0.0
@@ -83,6 +89,7 @@ class Connection:
 
         def release() -> None:
             self._writes.pop()
+            self._stream_reads.pop()
             if mesh := self._mesh.pop():
                 mesh.close()
 
@@ -96,7 +103,8 @@ class Connection:
 
     async def submit_atomic(self, tasks: Sequence[SubmitTaskRequest]) -> list[SubmitTaskResponse]:
         name_writer(tasks[0])
-        return await self._writes.get().submit_atomic(tasks)
+        send = partial(self._writes.get().submit_atomic, tasks)
+        return await self.mesh.in_turn(lambda node: node.tasks.SubmitTasks, send)
 
     def validate(self, task: SubmitTaskRequest) -> None:
         """Raises the error with which the mesh would reject the task's fields."""
@@ -129,14 +137,21 @@ class Connection:
     async def get_task(self, id: str, wait: float, min_index: int, linearizable: bool) -> Task:
         """:param wait: seconds for which the node may wait for the task to finish"""
         request = partial(GetTaskRequest, id=id, min_index=min_index, linearizable=linearizable)
-        call = partial(self._long_poll, lambda node: node.tasks.GetTask, request, wait)
-        return cast(Task, (await until_available(call)).task)
+        get_task: Method = attrgetter("tasks.GetTask")
+        call = partial(self._long_poll, get_task, request, wait)
+        in_turn = partial(self.mesh.in_turn, get_task, call)
+        return cast(Task, (await until_available(call if wait else in_turn)).task)
 
-    async def read_stream(self, position: StreamPosition, wait: float) -> StreamPage:
-        """:param wait: seconds for which the node may wait for an item"""
-        request = partial(ReadStreamsRequest, streams=[position])
-        response = await self._long_poll(lambda node: node.streams.ReadStreams, request, wait)
-        return cast(StreamPage, response.pages[0])
+    async def read_stream(self, position: StreamPosition, is_idle: bool) -> StreamPage:
+        """Waits some seconds for an item. :param is_idle: whether its last page was empty"""
+        return await self._stream_reads.get().read(position, is_idle)
+
+    async def _read_streams(self, positions: Sequence[StreamPosition]) -> Sequence[StreamPage]:
+        request = partial(ReadStreamsRequest, streams=positions)
+        response = await self._long_poll(
+            lambda node: node.streams.ReadStreams, request, STREAM_POLL_SECONDS
+        )
+        return cast(Sequence[StreamPage], response.pages)
 
     async def _long_poll(self, method: Method, request: Callable[..., Any], wait: float) -> Any:
         mesh = self.mesh
@@ -152,12 +167,7 @@ class Connection:
 
     async def send_event(self, request: SendEventRequest) -> bool:
         """Returns whether the event is new."""
-        response = await self.mesh.call(
-            lambda node: node.tasks.SendEvent,
-            lambda _: request,
-            retry_for=self.retry_for,
-            is_write=True,
-        )
+        response = await self._call(lambda node: node.tasks.SendEvent, request, is_write=True)
         return bool(response.created)
 
     async def reach_mesh(self) -> None:
@@ -167,8 +177,13 @@ class Connection:
             self._has_reached_mesh = True
 
     async def read(self, method: Method, request: Any) -> Any:
-        call = partial(self.mesh.call, method, lambda _: request, retry_for=self.retry_for)
-        return await until_available(call)
+        return await until_available(partial(self._call, method, request))
+
+    async def _call(self, method: Method, request: Any, is_write: bool = False) -> Any:
+        call = partial(
+            self.mesh.call, method, lambda _: request, retry_for=self.retry_for, is_write=is_write
+        )
+        return await self.mesh.in_turn(method, call)
 
     async def change(self, method: Method, request: Any) -> Any:
         """Applies a request with an `operation` field once, even if it is resent."""
@@ -196,13 +211,21 @@ class Connection:
 
     async def timed[T](self, work: Coroutine[Any, Any, T], is_resend: bool = False) -> T:
         """Applies the timeout. Run it as a separate task in the background loop."""
+        run = partial(self._with_timeout, work, is_resend)
+        # Work that is cancelled before its turn never starts.
+        with closing(work):
+            return await (self._pacer.get().run(run) if self._is_default_timeout else run())
+
+    async def _with_timeout[T](self, work: Coroutine[Any, Any, T], is_resend: bool) -> T:
         delivery = Delivery(is_resend=is_resend)
         current_delivery.set(delivery)
         seconds = None if waits_out_outages() else self.timeout
+
+        def now() -> float:
+            return self.outage.now() - delivery.waited_seconds()
+
         with self.explaining_timeout():
-            return await with_timeout(
-                seconds, work, clock=self._clock, now=self.outage.now, delivery=delivery
-            )
+            return await with_timeout(seconds, work, clock=self._clock, now=now, delivery=delivery)
 
     @contextmanager
     def explaining_timeout(self) -> Iterator[None]:

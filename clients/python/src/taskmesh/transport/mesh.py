@@ -5,6 +5,7 @@ import math
 import random
 import uuid
 import weakref
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from contextvars import Context
@@ -17,6 +18,7 @@ from grpclib.const import Status
 from ..errors import RefusedError, TaskmeshError, UnavailableError
 from ..gen.cluster_service_pb2 import GetClusterRequest, GetClusterResponse
 from ..gen.operation_pb2 import Operation
+from .call_line import CallLine
 from .channel import Channel, Channels, RpcError
 from .clocks import LogClock, monotonic
 from .delivery import current_delivery
@@ -78,6 +80,7 @@ class Mesh:
         #: Batches in flight, with a function that abandons each and the address of its node.
         self._batches: dict[asyncio.Future[Any], tuple[Callable[[], object], str]] = {}
         self._resending = asyncio.Lock()
+        self._lines: defaultdict[str, CallLine] = defaultdict(CallLine)
         self._proxy_timeout, self._proxy_timeout_until = math.inf, 0.0
         self._discovered_at = 0.0
         self._discovery: asyncio.Task[None] | None = None
@@ -204,6 +207,10 @@ class Mesh:
             backoff = min(2 * backoff, MAX_BACKOFF_SECONDS)
             try_timeout = max(first_try_seconds, min(2 * try_timeout, MAX_TRY_TIMEOUT_SECONDS))
 
+    async def in_turn[T](self, method: Method, call: Callable[[], Awaitable[T]]) -> T:
+        """Each operation has a line of its own, so that one that waits for Redis delays no other."""
+        return await self._lines[method(self._nodes[self._seeds[0]]).name].run(call)
+
     async def change(self, method: Method, request: Any, *, retry_for: float) -> Any:
         """Applies a write once, even if it is resent. `request` must have an `operation` field."""
         operation = Operation(id=str(uuid.uuid4()))
@@ -213,7 +220,9 @@ class Mesh:
             request.operation.CopyFrom(operation)
             return await self.call(method, lambda _: request, retry_for=retry_for, is_write=True)
 
-        return await until_available(partial(self.with_log_time_expiry, send))
+        return await until_available(
+            partial(self.in_turn, method, partial(self.with_log_time_expiry, send))
+        )
 
     async def read_cluster(self, retry_for: float) -> GetClusterResponse:
         cluster: GetClusterResponse = await self.call(

@@ -19,6 +19,7 @@ from ..errors import (
     RetryAfterError,
     SoftTimeoutError,
     TaskStoppedError,
+    UnusableResult,
     is_retryable,
     leaves_of,
     message_of,
@@ -47,7 +48,7 @@ MAX_RESULT_BYTES = 16 * 1_048_576
 #: The mesh's maximum retry delay: one day, in seconds.
 MAX_RETRY_DELAY_SECONDS = 86_400
 
-#: One field of a TaskReport: `result`, `failure`, `suspended`, `handed_back` or `batch_failed`.
+#: One field of a TaskReport: `result`, `failure`, `suspended` or `handed_back`.
 #: A batch can instead have `each`, with the outcomes of its members.
 Outcome = dict[str, Any]
 #: The server matches this exact text.
@@ -56,10 +57,6 @@ LEASE_EXPIRED = "the lease had run out"
 UNSTARTED = "unstarted"
 #: The attribute of an exception that holds text to store before its traceback.
 STACK_HEADER = "_taskmesh_stack_header"
-
-
-class UnusableResult(NonRetryableError):
-    """The handler's result cannot be stored, and another attempt would not change that."""
 
 
 class Attempt:
@@ -325,7 +322,6 @@ def notify_middleware(app: App, members: Sequence[Attempt], error: Exception) ->
             current = current_task_of(assigned)
             start_run(app._handler(assigned.type), assigned, current)
             current._worker_engine.run.is_halted = True
-            current._failed_batch_size = len(members) if len(members) > 1 else 0
             with suppress(type(error)), running(current), app._worker_chain.around(current):
                 raise error.with_traceback(None)
 

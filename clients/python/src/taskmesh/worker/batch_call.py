@@ -1,6 +1,5 @@
 """One call of a batch handler, from the data of its tasks to an outcome for each."""
 
-import logging
 from collections.abc import Generator, Sequence
 from contextlib import suppress
 from contextvars import copy_context
@@ -9,15 +8,15 @@ from typing import Any
 
 from ..client.app import Task
 from ..client.batch import BatchContext, BatchItem, outcomes_of
-from ..errors import RetryAfterError, leaves_of, message_of
+from ..errors import UnusableResult
+from ..gen.task_pb2 import TaskError
 from ..steps.current_task import ObservedTask, running
 from ..steps.mode import Mode, block_on
 from ..steps.run import Interrupted
-from ..transport.writer import excuses
 from .attempt import Outcome, handling, outcome_of_run, result_of, start_run
 from .attempt_scope import AttemptScope
 
-logger = logging.getLogger("taskmesh")
+WITHHELD = "its batch failed, which also had tasks of other tenants or queues: see the worker's log"
 
 
 class Member:
@@ -36,6 +35,11 @@ class Member:
         with suppress(StopIteration):
             self._context.run(self._life.send, outcome)
 
+    def withhold_error(self) -> None:
+        """It may quote the task of another tenant or application, so only its name is stored."""
+        if failure := self.outcome.get("failure"):
+            failure.error.CopyFrom(TaskError(name=failure.error.name, message=WITHHELD))
+
     def _live(self, task: Task[..., Any]) -> Generator[BatchItem[Any], Any]:
         current = self.current
         with self._scope.entered():
@@ -50,11 +54,7 @@ class Member:
                         raise outcome
                     self.outcome = {"result": result_of(task, outcome)}
             except BaseException as error:
-                if current._failed_batch_size and current._worker_engine.run.suspension is None:
-                    self._scope.fail(type(error).__name__, error)
-                    self.outcome = {"batch_failed": current._failed_batch_size}
-                else:
-                    self.outcome = outcome_of_run(self._scope, current, error)
+                self.outcome = outcome_of_run(self._scope, current, error)
             finally:
                 # Other tasks may fail with the same exception, and each raise adds frames to it.
                 if isinstance(outcome, BaseException):
@@ -90,7 +90,7 @@ class BatchCall:
         return self._task.app._function_context().run(run)
 
     def _fail_all(self, error: BaseException) -> list[Outcome]:
-        """A framework's scope has failed, which smaller batches would not change."""
+        """A framework's scope has failed."""
         for scope, current in self._attempts:
             start_run(self._task, scope.assigned, current)
         return [outcome_of_run(scope, current, error) for scope, current in self._attempts]
@@ -98,13 +98,20 @@ class BatchCall:
     async def _run(self, mode: Mode) -> list[Outcome]:
         members = [Member(self._task, *attempt) for attempt in self._attempts]
         if called := [one for one in members if one.item]:
-            outcomes = await self._call([one.item for one in called if one.item], mode)
-            for member, outcome in zip(called, outcomes, strict=True):
+            outcome = await self._call([one.item for one in called if one.item], mode)
+            is_shared = isinstance(outcome, BaseException)
+            owners = {(one.current.queue, one.current.concurrency_key) for one in called}
+            for at, member in enumerate(called):
                 member.current.saw_cancellation |= self._context.saw_cancellation
-                member.finish(outcome)
+                member.finish(outcome if isinstance(outcome, BaseException) else outcome[at])
+                if is_shared and len(owners) > 1 and not isinstance(outcome, UnusableResult):
+                    member.withhold_error()
         return [one.outcome for one in members]
 
-    async def _call(self, items: Sequence[BatchItem[Any]], mode: Mode) -> Sequence[Any]:
+    async def _call(
+        self, items: Sequence[BatchItem[Any]], mode: Mode
+    ) -> Sequence[Any] | BaseException:
+        """Returns an outcome for each item, or the error that has failed them all."""
         task, context = self._task, self._context
         assert task._batch is not None
         call = partial(task._batch.function, context.items_of(items))
@@ -115,29 +122,4 @@ class BatchCall:
         except BaseException as error:
             if mode is Mode.ASYNC and isinstance(error, KeyboardInterrupt | GeneratorExit):
                 raise
-            if len(items) > 1 and self._may_be_one_tasks_fault(error, items):
-                log_batch_failure(task.name, len(items), error)
-                for item in items:
-                    item.task._failed_batch_size = len(items)
-            return [error] * len(items)
-
-    def _may_be_one_tasks_fault(
-        self, error: BaseException, items: Sequence[BatchItem[Any]]
-    ) -> bool:
-        is_snoozed = all(item.task._worker_engine.run.suspension is not None for item in items)
-        is_delayed = any(isinstance(one, RetryAfterError) for one in leaves_of(error))
-        is_aborted = self._context._is_cancelled
-        return not (is_snoozed or is_delayed or is_aborted or excuses(self._task.name, error))
-
-
-def log_batch_failure(type: str, size: int, error: BaseException) -> None:
-    """The mesh does not store this error, because it belongs to no task."""
-    logger.warning(
-        "a batch of %d %s tasks failed, so they run again in smaller batches: %s: %s",
-        size,
-        type,
-        error.__class__.__name__,
-        message_of(error),
-        exc_info=error,
-        extra={"task_type": type},
-    )
+            return error

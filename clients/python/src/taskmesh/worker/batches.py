@@ -10,7 +10,7 @@ from ..errors import invalid
 from ..gen.batch_pb2 import BatchType
 from ..gen.external_worker_service_pb2 import TaskToRun
 from .attempt import Attempt, Outcome, combined
-from .batch_call import BatchCall, log_batch_failure
+from .batch_call import BatchCall
 
 #: The mesh's limit on a worker's slots times the size of a batch.
 MAX_BATCHED_TASKS = 10_000
@@ -81,11 +81,9 @@ class BatchAttempt(Attempt):
             one.finish(own)
 
     def failed_outside_handler(self, name: str, error: Exception | str, **options: Any) -> Outcome:
-        if len(self._members) == 1:
-            return self._members[0].failed_outside_handler(name, error, **options)
-        assert isinstance(error, Exception)
-        log_batch_failure(self.assigned.type, len(self._members), error)
-        return {"batch_failed": len(self._members)}
+        return combined(
+            [one.failed_outside_handler(name, error, **options) for one in self._members]
+        )
 
     def _on_member_stopped(self) -> None:
         if all(one.is_stopped for one in self._members):

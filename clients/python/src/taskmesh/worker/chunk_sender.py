@@ -5,6 +5,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 
+from ..chunks import GAP
 from ..errors import TaskmeshError, is_temporary, warn_once
 from ..gen.stream_service_pb2 import AppendChunksRequest, AttemptChunks
 from ..transport.connection import Connection
@@ -85,7 +86,13 @@ class ChunkSender:
             size_bytes += len(self._unsent[0][2])
             if size_bytes > MAX_BYTES_PER_CALL:
                 break
+            attempt, _, chunk = self._unsent[0]
+            if chunk == GAP and attempt in parts and parts[attempt].chunks:
+                break
             attempt, number, chunk = self._take_oldest()
+            if chunk == GAP:
+                parts[attempt] = _part_of(attempt, number + 1)
+                continue
             if attempt not in parts:
                 parts[attempt] = _part_of(attempt, number)
             parts[attempt].chunks.append(chunk.decode())

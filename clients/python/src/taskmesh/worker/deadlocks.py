@@ -6,7 +6,7 @@ import time
 from collections.abc import AsyncIterator
 
 from ..client.app import App
-from ..client.handle import FINISHED
+from ..client.finish_waits import FINISHED
 from ..errors import TaskmeshError
 from ..gen import task_pb2
 from ..gen.external_worker_service_pb2 import ExternalWorkerHello

@@ -27,8 +27,9 @@ class TimeLimits:
         late = [one for one in attempt.members if self._assignments.is_running(one)]
         if late and attempt.outcome is None:
             outcome = self._stop_late_handler(attempt, late)
+            each = dict(zip(attempt.members, outcome.get("each", ()), strict=False))
             for one in late:
-                self._report(one, outcome)
+                self._report(one, each.get(one, outcome))
             self._assignments.start_waiting()
 
     def _report(self, attempt: Attempt, outcome: Outcome) -> None:
@@ -49,7 +50,6 @@ class TimeLimits:
         error = TimeoutError(f"the handler did not finish within {attempt.assigned.timeout_ms} ms")
         for one in late:
             one.current._timeout = error
-            one.current._failed_batch_size = len(attempt.members) if len(attempt.members) > 1 else 0
             # A handler that stops would end its span without the error.
             one.scope.fail("timeout", error)
         self._assignments.abandon(*late)

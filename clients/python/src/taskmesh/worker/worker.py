@@ -1,6 +1,7 @@
 """A worker: its options, its runners, and its life from start to shutdown."""
 
 import asyncio
+import copy
 import logging
 import os
 import socket
@@ -11,7 +12,7 @@ from importlib.metadata import version
 from typing import Literal
 
 from ..client.app import FALLBACK, App
-from ..client.options import as_sequence
+from ..client.options import add_alert_definition, as_sequence
 from ..errors import invalid
 from ..gen.batch_pb2 import BatchType, BatchTypes
 from ..gen.external_worker_service_pb2 import ExternalWorkerHello
@@ -103,7 +104,9 @@ class Worker:
         self._app = app
         self._stop_grace_seconds = seconds_of(stop_grace)
         declared = [task for task in app.tasks.values() if task.name in types]
-        defaults = [one._defaults for one in declared if one.name != FALLBACK]
+        defaults = [copy.deepcopy(one._defaults) for one in declared if one.name != FALLBACK]
+        for one_defaults in defaults:
+            add_alert_definition(one_defaults, app._defaults_of)
         batch_types = [
             BatchType(type=one.name, size=one._batch.size, wait_ms=one._batch.wait_ms)
             for one in declared
