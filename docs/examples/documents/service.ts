@@ -1,8 +1,9 @@
 // A document service for many tenants: its web server, and the workflow that fans out to the Python worker.
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import { json } from "node:stream/consumers";
-import { connect, type DeadTask } from "taskmesh/client";
+import { connect, type DeadTask, UnavailableError } from "taskmesh/client";
 import { createWorker, type Handler, workflow } from "taskmesh/worker";
 
 const PLANS = new Map([
@@ -50,24 +51,31 @@ async function addDocument(tenant: string, pages: string[]): Promise<unknown> {
   return { url: `/${encodeURIComponent(tenant)}/documents/${id}` };
 }
 
-async function sendEvents(tenant: string, id: string, response: ServerResponse): Promise<void> {
-  if ((await client.get(id)).concurrencyKey !== tenant) throw new Error("no such document");
+async function sendEvents(tenant: string, id: string, url: URL, response: ServerResponse) {
   const closed = new AbortController();
+  const { signal } = closed;
   response.on("close", () => closed.abort());
-  response.writeHead(200, { "content-type": "text/event-stream" });
-  const after = response.req.headersDistinct["last-event-id"]?.[0];
-  for await (const item of client.stream(id, { after, descendants: true, signal: closed.signal }))
-    response.write(`id: ${item.cursor}\ndata: ${JSON.stringify(item)}\n\n`);
+  if ((await client.get(id)).concurrencyKey !== tenant) throw new Error("no such document");
+  response.writeHead(200, { "content-type": "text/event-stream" }).flushHeaders();
+  const lastId = response.req.headersDistinct["last-event-id"]?.[0];
+  const after = lastId || url.searchParams.get("after") || undefined;
+  // Proxies close a connection that is silent.
+  using _heartbeat = setInterval(() => response.write(": alive\n\n"), 15_000);
+  for await (const item of client.stream(id, { after, descendants: true, signal })) {
+    const hasRoom = response.write(`id: ${item.cursor}\ndata: ${JSON.stringify(item)}\n\n`);
+    if (!hasRoom) await once(response, "drain", { signal });
+  }
   response.end("event: end\ndata:\n\n");
 }
 
 // A real service takes the tenant from the session, not from the path.
 async function serve(request: IncomingMessage, response: ServerResponse): Promise<unknown> {
-  const [, tenant = "", resource, id = "", events] = String(request.url)
+  const url = new URL(String(request.url), "http://localhost");
+  const [, tenant = "", resource, id = "", events] = url.pathname
     .split("/")
     .map(decodeURIComponent);
   const reply = (body: unknown) => response.end(JSON.stringify(body));
-  if (events) return sendEvents(tenant, id, response);
+  if (events) return sendEvents(tenant, id, url, response);
   if (id) return response.setHeader("content-type", "text/html").end(PAGE);
   if (request.method === "DELETE") return reply(await client.keys.remove(tenant));
   const { plan, pages } = (await json(request)) as { plan: string; pages: string[] };
@@ -77,6 +85,6 @@ async function serve(request: IncomingMessage, response: ServerResponse): Promis
 createServer((request, response) => {
   serve(request, response).catch((error: unknown) => {
     if (response.headersSent) response.end();
-    else response.writeHead(400).end(String(error));
+    else response.writeHead(error instanceof UnavailableError ? 503 : 400).end(String(error));
   });
 }).listen(Number(process.env["PORT"] ?? 3000), "127.0.0.1", () => console.log("listening"));

@@ -31,7 +31,7 @@ def summarize(number: int, text: str) -> str:
     except HTTPError as error:
         if error.code != 429:
             raise
-        app.limits.block("llm", float(error.headers["Retry-After"]))
+        app.limits.block("llm", error.headers["Retry-After"])
         task.snooze(0)
     return " ".join(words)
 

@@ -85,6 +85,7 @@ describe.skipIf(chromiumPath === undefined)("the document service (needs chromiu
     await send("/bolt/plan", { plan: "suspended" });
     await expect.poll(runningOf("bolt"), SLOW).toBe(0);
     const beforeReload = await paragraphs();
+    await page.route("**/events?after=", (route) => route.fulfill({ status: 502 }), { times: 1 });
     await page.reload();
     await expect
       .poll(async () => (await paragraphs()).length, SLOW)
