@@ -24,7 +24,7 @@ export const MUTATIONS = {
   ],
   "forgetting a queue ignores an assignment in flight": [
     SPECULATION,
-    " && gates.running(name) === 0",
+    " && !gates.hasAssignments(name)",
     "",
   ],
   "forgetting a queue ignores its stored tasks": [
