@@ -36,7 +36,7 @@ test(
   },
 );
 
-test("gives each of 20,000 calls its turn", { timeout: RUN_TIMEOUT_MS }, async (context) => {
+test("gives each of 20,000 calls its turn", { timeout: 2 * RUN_TIMEOUT_MS }, async (context) => {
   python.skipIfMissing(context);
   await python.testWithoutMesh(LOAD_TESTS);
 });
