@@ -1,9 +1,10 @@
 // Reads the Retry-After header of a provider's response (RFC 9110, section 10.2.3).
+import { LIMIT_LIMITS } from "./request-limits.js";
 
 /** Milliseconds, or the header as it is: seconds, an HTTP date, or null if the response has none. */
 export type Delay = number | string | null | undefined;
 
-const MAX_DELAY_MS = 86_400_000;
+const MAX_DELAY_MS = LIMIT_LIMITS.blockMs;
 /** A response without a valid header still asks for a pause. */
 const DEFAULT_DELAY_MS = 1_000;
 

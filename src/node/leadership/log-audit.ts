@@ -2,7 +2,7 @@
 // be in Redis unless an entry finished it. Only this check finds a task that is missing from both the sets and
 // the states.
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { TaskStatus } from "../../gen/mesh/v1/task.js";
+import { UNFINISHED_STATUSES } from "../../contract/resources/task.js";
 import type { CommittedLog } from "../../queue/leader/redis-pipeline/redis-sync.js";
 import type { AuditFinding } from "../../queue/redis/audit.js";
 import type { DumpPiece } from "../../queue/redis/dump.js";
@@ -106,7 +106,7 @@ export class LogAudit {
         const { status, options, queue, listing } = decodeRunState(Buffer.from(state));
         // These may have been cancelled or deleted with another task, without an entry that names them.
         if (options.waitsFor.length > 0 || listing !== undefined) continue;
-        if (isUnfinished(status)) yield { id, queue, key: "", atMs: 0 };
+        if (UNFINISHED_STATUSES.includes(status)) yield { id, queue, key: "", atMs: 0 };
       }
     }
     for await (const { batch } of this.#entries(from, throughIndex, signal)) {
@@ -200,10 +200,6 @@ export class LogAudit {
       await nextTurn();
     }
   }
-}
-
-function isUnfinished(status: TaskStatus): boolean {
-  return [TaskStatus.SCHEDULED, TaskStatus.PENDING, TaskStatus.RUNNING].includes(status);
 }
 
 async function* inChunks(

@@ -133,15 +133,15 @@ export class NodeTaskReads implements TaskReads {
     return { tasks: [...tasks], nextCursor: nextCursor ?? "", searched };
   }
 
-  /**
-   * Counts the tasks that an action would change, including everything acknowledged before the call.
-   * @throws QueueError "invalid_field", "invalid_cursor", "redis_unavailable"
-   */
   /** @throws QueueError "redis_unavailable" */
   states(ids: readonly string[]): ReturnType<TaskReader["getStates"]> {
     return this.#search((reader) => reader.getStates(ids));
   }
 
+  /**
+   * Counts the tasks that an action would change, including everything acknowledged before the call.
+   * @throws QueueError "invalid_field", "invalid_cursor", "redis_unavailable"
+   */
   async count(request: CountTasksRequest): Promise<CountTasksResponse> {
     const filter = changeableBy(request.action, taskFilterOf(request.filter));
     await this.#catchUp();

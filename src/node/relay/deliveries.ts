@@ -5,7 +5,7 @@ import { approximateTaskBytes } from "../../contract/input/request-limits.js";
 import { withHandlerFields } from "../../contract/resources/submission.js";
 import type { TaskAssignments, TaskToRun } from "../../gen/mesh/v1/external_worker_service.js";
 import type { TaskDefinition } from "../../gen/mesh/v1/task.js";
-import { type RunningTask } from "../../contract/worker-protocol.js";
+import type { RunningTask } from "../../contract/worker-protocol.js";
 import { decryptDefinition } from "../../security/encryption/decrypt.js";
 import { DecryptionError, EMPTY_KEYRING, type Keyring } from "../../security/encryption/keyring.js";
 import type { Logger } from "../../platform/telemetry/logger.js";

@@ -9,6 +9,7 @@ lazy from email.utils import parsedate_to_datetime
 Duration = float | timedelta
 #: A duration, or a Retry-After header as it is: seconds, an HTTP date, or None.
 Delay = Duration | str | None
+#: The mesh's maximum for the delay of a retry, and for a block.
 MAX_DELAY_SECONDS = 86_400
 #: What an error message asks for, if `epoch_ms` fails.
 AWARE_DATETIME = "a datetime with a time zone, such as datetime.now(UTC)"

@@ -1,5 +1,6 @@
-// Removes a concurrency key with its schedules, tasks and settings, and the children and alerts of those tasks. A key can have any number of tasks, so each call
-// does one part and returns a cursor. The mesh keeps no state in between, and a removal can start again at any time.
+// Removes a concurrency key with its schedules, tasks and settings, and the children and alerts of those tasks.
+// A key can have any number of tasks, so each call does one part and returns a cursor. The mesh keeps no state in
+// between, and a removal can start again at any time.
 import { randomUUID } from "node:crypto";
 import { QueueError } from "../../../contract/errors.js";
 import { isTerminal, UNFINISHED_STATUSES } from "../../../contract/resources/task.js";

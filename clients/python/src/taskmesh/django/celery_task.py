@@ -21,9 +21,9 @@ from ..local_mesh import LocalMesh
 from ..soft_timeout import run_function_with_limit
 from ..steps.current_task import CurrentTask, current_task
 from ..steps.engine import Engine
+from ..times import MAX_DELAY_SECONDS
 from ..validation import MAX_ATTEMPTS, MAX_METADATA, MAX_TEXT_LENGTH
 from ..values import MismatchError
-from ..worker.attempt import MAX_RETRY_DELAY_SECONDS
 from .celery_options import (
     IGNORE_RESULT,
     SOFT_TIME_LIMIT,
@@ -252,7 +252,7 @@ class SharedTask[R](TaggedTask[..., R]):
         if countdown is None and eta is not None:
             countdown = (to_aware_datetime("eta", eta) - datetime.now(UTC)).total_seconds()
         seconds = max(0, self.default_retry_delay if countdown is None else countdown)
-        if seconds > MAX_RETRY_DELAY_SECONDS:
+        if seconds > MAX_DELAY_SECONDS:
             raise unsupported("a retry delay of more than 24 hours", "submit a new task")
         _raise_if_revoked(current)
         message = f"retry in {seconds:g} s" + (f": {exc!r}" if exc else "")

@@ -34,7 +34,7 @@ from ..steps.mode import Mode, block_on
 from ..steps.run import Run
 from ..steps.run_writer import REDIS_FULL, RedisFull
 from ..task_info import time_of
-from ..times import now_ms
+from ..times import MAX_DELAY_SECONDS, now_ms
 from ..transport.writer import excuses
 from ..values import native_json
 from .attempt_scope import AttemptScope
@@ -45,8 +45,6 @@ from .prefetch import Permit
 logger = logging.getLogger("taskmesh")
 
 MAX_RESULT_BYTES = 16 * 1_048_576
-#: The mesh's maximum retry delay: one day, in seconds.
-MAX_RETRY_DELAY_SECONDS = 86_400
 
 #: One field of a TaskReport: `result`, `failure`, `suspended` or `handed_back`.
 #: A batch can instead have `each`, with the outcomes of its members.
@@ -438,7 +436,7 @@ def failure_of(error: BaseException) -> TaskFailure:
     if (details := details_of(error)) is not None:
         failed.error.details.CopyFrom(details)
     if delays := [one.seconds for one in leaves_of(error) if isinstance(one, RetryAfterError)]:
-        failed.retry_after_ms = round(1000 * min(max(0, *delays), MAX_RETRY_DELAY_SECONDS))
+        failed.retry_after_ms = round(1000 * min(max(0, *delays), MAX_DELAY_SECONDS))
     return failed
 
 
